@@ -13,7 +13,6 @@ use crate::{
     database::{Durability, SqlDatabase, SqlValue, StoredRow, fetch},
     error::store_error,
     statement::Statement,
-    stores::within,
 };
 
 /// How long an abandoned claim is remembered, so that its next run has the same message id.
@@ -114,13 +113,13 @@ impl<D: SqlDatabase> IdempotencyStore for Stores<D> {
     ) -> BoxFuture<'a, Result<bool, StoreError>> {
         Box::pin(async move {
             check_size(&outcome)?;
-            let completed = within::<D, _>(async {
-                let mut transaction = self.begin_writing(Durability::Synced).await?;
-                let completed = complete::<D>(&mut transaction, key, holder, &outcome, retention).await?;
-                transaction.commit().await?;
-                Ok(completed)
-            });
-            Ok(!matches!(completed.await.map_err(store_error)?, StoredRecord::Fenced))
+            // The outcome is all that is written, so it saves the round trips of a transaction.
+            let values = completion(key, &holder, &outcome, retention);
+            if !self.write_outcome(&COMPLETE, &values).await?.is_empty() {
+                return Ok(true);
+            }
+            let ended_before = self.read(&ENDED, &held_claim(key, &holder)).await.map_err(store_error)?;
+            Ok(!ended_before.is_empty())
         })
     }
 
@@ -217,7 +216,7 @@ const RUNNING: i64 = 0;
 const REPLIED: i64 = 1;
 const REJECTED: i64 = 2;
 
-/// Stores an outcome, on a connection that may be in a transaction.
+/// Stores an outcome, in a transaction that writes more.
 pub(crate) async fn complete<D: SqlDatabase>(
     connection: &mut D::Connection,
     key: &ClaimKey,
@@ -225,14 +224,11 @@ pub(crate) async fn complete<D: SqlDatabase>(
     outcome: &StoredOutcome,
     retention: Duration,
 ) -> Result<StoredRecord, sqlx::Error> {
-    let [scope, key, owner, fence] = held_claim(key, &holder);
-    let state = SqlValue::Number(if outcome.rejected { REJECTED } else { REPLIED });
-    let values =
-        [scope, key, owner, fence, state, SqlValue::Bytes(&outcome.answer), SqlValue::millis(retention)];
+    let values = completion(key, &holder, outcome, retention);
     if !fetch::<D>(connection, &COMPLETE, &values).await?.is_empty() {
         return Ok(StoredRecord::Now(0));
     }
-    let ended = fetch::<D>(connection, &ENDED, &values[..4]).await?;
+    let ended = fetch::<D>(connection, &ENDED, &held_claim(key, &holder)).await?;
     Ok(if ended.is_empty() { StoredRecord::Fenced } else { StoredRecord::Before })
 }
 
@@ -253,6 +249,18 @@ fn held_claim<'a>(key: &'a ClaimKey, holder: &'a ClaimHolder) -> [SqlValue<'a>; 
         SqlValue::Bytes(holder.owner.as_bytes()),
         SqlValue::Number(fence),
     ]
+}
+
+/// The values of [`COMPLETE`].
+fn completion<'a>(
+    key: &'a ClaimKey,
+    holder: &'a ClaimHolder,
+    outcome: &'a StoredOutcome,
+    retention: Duration,
+) -> [SqlValue<'a>; 7] {
+    let [scope, key, owner, fence] = held_claim(key, holder);
+    let state = SqlValue::Number(if outcome.rejected { REJECTED } else { REPLIED });
+    [scope, key, owner, fence, state, SqlValue::Bytes(&outcome.answer), SqlValue::millis(retention)]
 }
 
 fn attempts(count: u64) -> u32 {

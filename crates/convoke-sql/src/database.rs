@@ -79,7 +79,7 @@ pub enum Durability {
 pub struct StorePools<D: Database> {
     /// The transactions of handlers.
     pub(crate) handlers: Pool<D>,
-    /// The transactions of the stores.
+    /// The transactions of the stores, and the single statements that store outcomes.
     pub(crate) transactions: Pool<D>,
     /// Single statements: those that change nothing, and on Postgres those about claims and leases.
     pub(crate) statements: Pool<D>,
@@ -254,7 +254,7 @@ mod postgres {
     impl SqlDatabase for Postgres {
         const DIALECT: Dialect = Dialect {
             index: 0,
-            now: "(extract(epoch FROM clock_timestamp()) * 1000)::bigint",
+            now: "(date_part('epoch', clock_timestamp()) * 1000)::bigint",
             bytes: "BYTEA",
             numbers: "SELECT value::bigint FROM json_array_elements_text($3::json)",
             schema_lock: "SELECT pg_advisory_xact_lock(7306934801);",

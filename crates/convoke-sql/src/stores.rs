@@ -132,6 +132,19 @@ impl<D: SqlDatabase> Stores<D> {
         self.write_with(Durability::Async, statement, values).await
     }
 
+    /// Runs one statement that stores an outcome. It waits for the disk, so it takes none of the connections that renew leases.
+    pub(crate) async fn write_outcome(
+        &self,
+        statement: &'static Statement,
+        values: &[SqlValue<'_>],
+    ) -> Result<Vec<StoredRow>, StoreError> {
+        if D::DIALECT.unsynced.is_none() {
+            // SQLite sets durability per transaction, so the statement needs one.
+            return self.write_with(Durability::Synced, statement, values).await;
+        }
+        answer(&self.inner.pools.transactions, statement.text(&D::DIALECT), values).await.map_err(store_error)
+    }
+
     /// Runs one statement in a transaction of its own.
     pub(crate) async fn write_with(
         &self,
@@ -188,7 +201,8 @@ pub(crate) struct DatabaseCall<D: SqlDatabase> {
 
 impl<D: SqlDatabase> DatabaseCall<D> {
     pub(crate) async fn begin(pool: &Pool<D>) -> Result<Self, sqlx::Error> {
-        Ok(Self { connection: pool.acquire().await?, has_answered: false })
+        // The future of `acquire` has many kilobytes, which each future around it would hold and copy.
+        Ok(Self { connection: Box::pin(pool.acquire()).await?, has_answered: false })
     }
 }
 
