@@ -78,6 +78,10 @@ enum WorkDone {
 }
 
 impl ArrivedMessage {
+    fn from_stream(incoming: Incoming) -> Self {
+        Self { incoming: Arc::new(incoming), replay: None, holds: false }
+    }
+
     /// Writes a log line about the message on this node. `handler` is empty when none had it.
     fn log(&self, node: &str, handler: &str, line: impl FnOnce()) {
         let Incoming { name, envelope, .. } = &*self.incoming;
@@ -133,7 +137,8 @@ impl ConsumerHandlers {
         }
     }
 
-    async fn settle(
+    /// Runs the handlers of a message in its turn, and notes it in the checkpoint, which is still to be saved.
+    async fn handle_in_turn(
         &self,
         arrived: &ArrivedMessage,
         entered: Result<EnteredMessage, DeliveryError>,
@@ -158,11 +163,16 @@ impl ConsumerHandlers {
         }
         if let (Some(checkpoint), Some(position)) = (&self.checkpoint, arrived.incoming.position) {
             checkpoint.event_done(position);
-            if !checkpoint.save(&self.node).await {
-                return Settled::HandBack;
-            }
         }
         Settled::Done
+    }
+
+    /// Saves the checkpoint, if this consumer has one. Events are handed back when the node stops before that.
+    async fn save_checkpoint(&self) -> Settled {
+        match &self.checkpoint {
+            Some(checkpoint) if !checkpoint.save(&self.node).await => Settled::HandBack,
+            _ => Settled::Done,
+        }
     }
 
     /// Runs all handlers, and returns `true` if one of them stopped before its end.
@@ -381,10 +391,25 @@ pub(crate) struct ConsumerService(pub(crate) Arc<ConsumerHandlers>);
 
 impl Consume for ConsumerService {
     fn consume(&self, incoming: Incoming) -> BoxFuture<'static, Settled> {
-        let arrived = ArrivedMessage { incoming: Arc::new(incoming), replay: None, holds: false };
-        let consumer = self.0.clone();
+        let (consumer, arrived) = (self.0.clone(), ArrivedMessage::from_stream(incoming));
         let entered = consumer.enter(&arrived); // before the first await, so that the order is the stream's
-        Box::pin(async move { consumer.settle(&arrived, entered).await })
+        Box::pin(async move {
+            match consumer.handle_in_turn(&arrived, entered).await {
+                Settled::Done => consumer.save_checkpoint().await,
+                Settled::HandBack => Settled::HandBack,
+            }
+        })
+    }
+
+    fn consume_before_checkpoint(&self, incoming: Incoming) -> BoxFuture<'static, Settled> {
+        let (consumer, arrived) = (self.0.clone(), ArrivedMessage::from_stream(incoming));
+        let entered = consumer.enter(&arrived); // before the first await, so that the order is the stream's
+        Box::pin(async move { consumer.handle_in_turn(&arrived, entered).await })
+    }
+
+    fn save_checkpoint(&self) -> BoxFuture<'static, Settled> {
+        let consumer = self.0.clone();
+        Box::pin(async move { consumer.save_checkpoint().await })
     }
 
     fn replay(&self, incoming: Incoming, replay: Replay) -> BoxFuture<'static, Settled> {

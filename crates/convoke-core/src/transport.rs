@@ -232,6 +232,16 @@ pub trait Serve: Any + Send + Sync {
 pub trait Consume: Send + Sync + 'static {
     /// Handles one event: every local handler, with its retries. Order is taken from the order of the calls.
     fn consume(&self, incoming: Incoming) -> BoxFuture<'static, Settled>;
+    /// Handles one event as [`consume`](Self::consume) does, but does not wait for the node's checkpoint. Acknowledge
+    /// the event only after a [`save_checkpoint`](Self::save_checkpoint), called after this future ended, returns [`Settled::Done`].
+    /// A transport uses the two to wait once for many events. A wrapper forwards both, or neither.
+    fn consume_before_checkpoint(&self, incoming: Incoming) -> BoxFuture<'static, Settled> {
+        self.consume(incoming)
+    }
+    /// Saves the node's checkpoint with all events that are handled by now. [`Settled::HandBack`]: it was not saved.
+    fn save_checkpoint(&self) -> BoxFuture<'static, Settled> {
+        Box::pin(std::future::ready(Settled::Done))
+    }
     /// Handles a dead letter that comes back, by the handler it names. The message is as it was when it was dead-lettered,
     /// its position included.
     fn replay(&self, incoming: Incoming, replay: Replay) -> BoxFuture<'static, Settled> {

@@ -3,6 +3,7 @@
 mod ack;
 mod attach;
 mod caught_up;
+mod checkpoint_batch;
 mod declaration;
 mod delivery;
 mod heartbeat;

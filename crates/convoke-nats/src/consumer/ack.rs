@@ -7,7 +7,7 @@ use bytes::Bytes;
 use convoke_core::backend::{backoff::Backoff, transport::Settled};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::UnsettledEvents;
+use super::{UnsettledEvents, checkpoint_batch::CheckpointBatch};
 use crate::{connection::ServerConnection, fire::post, work_in_flight::WorkInFlight};
 
 pub(super) const ACK: Bytes = Bytes::from_static(b"+ACK");
@@ -50,6 +50,18 @@ pub(super) struct EventSettlement {
 }
 
 impl EventSettlement {
+    /// Ends an event whose handlers have returned: after the checkpoint where the consumer has one, else now.
+    pub(super) fn done_after_checkpoint(
+        self,
+        settled: Settled,
+        checkpoint_batch: Option<&Arc<CheckpointBatch>>,
+    ) {
+        match checkpoint_batch {
+            Some(checkpoint_batch) if settled == Settled::Done => checkpoint_batch.add(self),
+            _ => self.done(settled),
+        }
+    }
+
     pub(super) fn done(self, settled: Settled) {
         let counter = match settled {
             Settled::Done => &self.work.finished,

@@ -27,9 +27,11 @@ impl DeliveryInfo {
     /// `None` when no stream delivered the message.
     pub(super) fn read(ack: &str) -> Option<Self> {
         const ALL: usize = TOKENS_OF_THE_ACCOUNT + TOKENS;
-        let mut tokens = [""; ALL];
+        let mut tokens = [&b""[..]; ALL];
         let mut count = 0;
-        for (token, place) in ack.strip_prefix(PREFIX)?.split('.').zip(&mut tokens) {
+        for (token, place) in
+            ack.strip_prefix(PREFIX)?.as_bytes().split(|&byte| byte == b'.').zip(&mut tokens)
+        {
             *place = token;
             count += 1;
         }
@@ -37,13 +39,20 @@ impl DeliveryInfo {
         let [_, _, deliveries, sequence, number, stored, waiting] =
             *tokens[from..].first_chunk::<TOKENS>()?;
         Some(Self {
-            sequence: sequence.parse().ok()?,
-            number: number.parse().ok()?,
-            deliveries: deliveries.parse().ok()?,
-            stored: UNIX_EPOCH + Duration::from_nanos(stored.parse().ok()?),
-            waiting: waiting.parse().ok()?,
+            sequence: decimal(sequence)?,
+            number: decimal(number)?,
+            deliveries: decimal(deliveries)?.try_into().ok()?,
+            stored: UNIX_EPOCH + Duration::from_nanos(decimal(stored)?),
+            waiting: decimal(waiting)?,
         })
     }
+}
+
+fn decimal(digits: &[u8]) -> Option<u64> {
+    let append = |number: u64, digit: &u8| {
+        number.checked_mul(10)?.checked_add(char::from(*digit).to_digit(10)?.into())
+    };
+    digits.iter().try_fold(0, append).filter(|_| !digits.is_empty())
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ use uuid::Uuid;
 use super::{
     AttachedConsumer, ConsumerCursor, EventConsumer,
     ack::{ACK, EventSettlement, NAK, NAK_PAUSE, PROGRESS, nak_after, pause},
+    checkpoint_batch::CheckpointBatch,
     delivery::DeliveryInfo,
     heartbeat::ServerSilence,
     in_flight::AckSubject,
@@ -70,6 +71,8 @@ struct ConsumerSession {
     last_new: Option<(u64, u64)>,
     /// Events that came and have no place among those in hand yet: one consumer has no more than may be in hand.
     backlog: VecDeque<(Incoming, u64)>,
+    /// Handled events that wait for the checkpoint. Only a node's own events have one.
+    checkpoint_batch: Option<Arc<CheckpointBatch>>,
 }
 
 impl EventConsumer {
@@ -167,6 +170,9 @@ impl EventConsumer {
             epoch,
             last_new: None,
             backlog: VecDeque::new(),
+            checkpoint_batch: self
+                .resumes()
+                .then(|| CheckpointBatch::new(Arc::clone(&self.consume), Arc::clone(&self.server.work))),
         }
     }
 
@@ -276,9 +282,13 @@ impl EventConsumer {
             dead_letter_headers::read_replay(message.headers.as_ref(), keep)
         });
         match (self.incoming(message, (position, stored), received), replay) {
+            (Ok(incoming), None) if session.checkpoint_batch.is_some() => {
+                let handle = || self.consume.consume_before_checkpoint(incoming);
+                self.hand_over(received, sequence, None, session, cursor, handle)
+            }
             (Ok(incoming), None) if self.room.is_none() => {
                 let handle = || self.consume.consume(incoming);
-                self.hand_over(received, sequence, None, &mut session.inline, cursor, handle)
+                self.hand_over(received, sequence, None, session, cursor, handle)
             }
             (Ok(incoming), None) => {
                 session.backlog.push_back((incoming, sequence));
@@ -287,7 +297,7 @@ impl EventConsumer {
             (Ok(incoming), Some((replay, position))) => {
                 let incoming = Incoming { position, ..incoming };
                 let handle = || self.consume.replay(incoming, replay);
-                self.hand_over(received, sequence, None, &mut session.inline, cursor, handle)
+                self.hand_over(received, sequence, None, session, cursor, handle)
             }
             // the other consumers dead-letter it; a view reads it again at every start
             (Err(_), _) if self.spec.subscription == Subscription::View => {
@@ -389,7 +399,7 @@ impl EventConsumer {
         if let Some((incoming, sequence)) = session.backlog.pop_front() {
             let (received, handle) = (incoming.received, || self.consume.consume(incoming));
             session.inline.waited(); // it waited for a place, and not for the poll of another one
-            self.hand_over(received, sequence, place, &mut session.inline, cursor, handle);
+            self.hand_over(received, sequence, place, session, cursor, handle);
             session.inline.waited();
         }
     }
@@ -416,21 +426,24 @@ impl EventConsumer {
         received: Instant,
         sequence: u64,
         place: Option<OwnedSemaphorePermit>,
-        inline: &mut InlinePoll,
+        session: &mut ConsumerSession,
         cursor: &ConsumerCursor,
         handle: impl FnOnce() -> BoxFuture<'static, Settled>,
     ) {
         let settle = self.settle(sequence, place, cursor);
-        match inline.first(received, handle) {
-            FirstPoll::Ready(settled) => settle.done(settled),
+        match session.inline.first(received, handle) {
+            FirstPoll::Ready(settled) => {
+                settle.done_after_checkpoint(settled, session.checkpoint_batch.as_ref())
+            }
             FirstPoll::Panicked(text) => settle.failed(&text),
             FirstPoll::Pending(future) => {
                 let (running, work) = (self.server.work.begin(), Arc::clone(&self.server.work));
+                let checkpoint_batch = session.checkpoint_batch.clone();
                 tokio::spawn(async move {
                     let _running = running;
                     tokio::select! {
                         outcome = caught(future) => match outcome {
-                            Ok(settled) => settle.done(settled),
+                            Ok(settled) => settle.done_after_checkpoint(settled, checkpoint_batch.as_ref()),
                             Err(text) => settle.failed(&text),
                         },
                         () = work.cut.cancelled() => settle.cut(),

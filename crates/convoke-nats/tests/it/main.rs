@@ -5,6 +5,7 @@ mod clustered;
 mod jwt;
 mod support;
 
+mod checkpoints;
 mod client;
 mod discovery;
 mod events;

@@ -15,7 +15,10 @@ impl NumberRanges {
     }
 
     pub(super) fn insert(&mut self, sequence: u64) {
-        self.insert_all(sequence..=sequence);
+        match self.0.values_mut().next_back() {
+            Some(last) if last.checked_add(1) == Some(sequence) => *last = sequence,
+            _ => self.insert_all(sequence..=sequence),
+        }
     }
 
     /// Adds numbers that follow each other, and joins what they touch.

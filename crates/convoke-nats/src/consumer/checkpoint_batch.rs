@@ -1,0 +1,47 @@
+//! Handled events wait for the node's checkpoint together, and are acknowledged together.
+
+use std::{mem, sync::Arc};
+
+use convoke_core::backend::{sync::Mutex, transport::Consume};
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+use super::ack::EventSettlement;
+use crate::{inline::caught, work_in_flight::WorkInFlight};
+
+/// The events that are handled and wait for the next checkpoint. One task waits for all of them: a task for each costs as much
+/// as the rest of its delivery. They count as in flight, so the in-flight limit bounds a batch.
+pub(super) struct CheckpointBatch {
+    consume: Arc<dyn Consume>,
+    work: Arc<WorkInFlight>,
+    events: Mutex<Vec<(EventSettlement, TaskTrackerToken)>>,
+}
+
+impl CheckpointBatch {
+    pub(super) fn new(consume: Arc<dyn Consume>, work: Arc<WorkInFlight>) -> Arc<Self> {
+        Arc::new(Self { consume, work, events: Mutex::default() })
+    }
+
+    /// Adds a handled event. It is acknowledged when a checkpoint has it.
+    pub(super) fn add(self: &Arc<Self>, event: EventSettlement) {
+        let mut events = self.events.lock();
+        events.push((event, self.work.begin()));
+        // The first event starts the task, and others join until it runs.
+        if events.len() == 1 {
+            drop(events);
+            tokio::spawn(Arc::clone(self).save_and_settle());
+        }
+    }
+
+    async fn save_and_settle(self: Arc<Self>) {
+        // The events are taken before saving: the checkpoint may miss events that are handled later.
+        let events = mem::take(&mut *self.events.lock());
+        let saved = self.work.cut.run_until_cancelled(caught(self.consume.save_checkpoint())).await;
+        for (event, _running) in events {
+            match &saved {
+                Some(Ok(settled)) => event.done(*settled),
+                Some(Err(panic)) => event.failed(panic),
+                None => event.cut(),
+            }
+        }
+    }
+}
