@@ -14,7 +14,12 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::{Error, connection::ServerConnection, task::OwnedTask, wire::token::ReplyToken};
+use crate::{
+    Error,
+    connection::ServerConnection,
+    task::OwnedTask,
+    wire::token::{self, ReplyToken},
+};
 use batch::OutgoingRequest;
 use pending::{Answer, PendingCalls, WaitingCall};
 
@@ -53,16 +58,18 @@ impl RequestInbox {
         deadline: Instant,
     ) -> impl Future<Output = Result<Message, TransportError>> + Send + '_ {
         let call = self.calls.number();
-        let token =
-            envelope.map_or_else(|| ReplyToken::bare(call), |envelope| ReplyToken::of(envelope, call));
-        let reply = Some(token.subject(&self.prefix).into());
+        let reply = match envelope {
+            Some(envelope) => ReplyToken::of(envelope, call).subject(&self.prefix),
+            None => token::bare_subject(&self.prefix, call),
+        };
+        let reply = Some(reply.into());
         self.call(call, deadline, OutgoingRequest { subject: subject.into(), reply, headers, payload })
     }
 
     /// Waits until the server has processed what this connection sent before: a message to ourselves came back.
     pub(crate) async fn barrier(&self, deadline: Instant) -> Result<(), TransportError> {
         let call = self.calls.number();
-        let subject = ReplyToken::bare(call).subject(&self.prefix).into();
+        let subject = token::bare_subject(&self.prefix, call).into();
         let request = OutgoingRequest { subject, reply: None, headers: None, payload: Bytes::new() };
         self.call(call, deadline, request).await.map(drop)
     }
@@ -117,8 +124,8 @@ async fn outcome(
 
 async fn read(mut subscriber: Subscriber, prefix_bytes: usize, calls: Arc<PendingCalls>) {
     while let Some(message) = subscriber.next().await {
-        let Some(token) = message.subject.get(prefix_bytes..).and_then(ReplyToken::read) else { continue };
-        calls.answer(token.call, Ok(message));
+        let Some(call) = message.subject.get(prefix_bytes..).and_then(token::call_of) else { continue };
+        calls.answer(call, Ok(message));
     }
     calls.fail(); // the connection was closed
 }

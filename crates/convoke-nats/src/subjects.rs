@@ -129,7 +129,8 @@ impl NodeSubjects {
     }
     /// The subject of messages of this name that are stored; `None` when it is no wire name.
     pub(crate) fn stored(&self, source: StreamSource, partition: u8, name: &str) -> Option<String> {
-        is_wire_name(name).then(|| format!("{}.{}.{partition:02}.{name}", self.namespace, source.verb()))
+        is_wire_name(name)
+            .then(|| [&self.namespace, source.verb(), &format!("{partition:02}"), name].join("."))
     }
     /// The subject of messages of this name in every partition.
     pub(crate) fn stored_in_all(&self, source: StreamSource, name: &str) -> Option<String> {

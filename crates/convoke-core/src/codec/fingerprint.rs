@@ -4,6 +4,9 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128, xxh3_128_with_seed};
 
 use super::msgpack::{ChildCount, head};
 
+/// Room for the canonical form of most payloads, which is the head of a map and a sum.
+const WRITTEN_BYTES_HINT: usize = 64;
+
 /// Hashes the content of a MessagePack payload under a message's wire name.
 ///
 /// The order of a map's entries does not matter, so a `HashMap` that is encoded twice has one fingerprint. All else
@@ -90,7 +93,8 @@ struct MapEntries {
 impl<'a> CanonicalHash<'a> {
     /// Nothing when the payload is not one complete value, or is canonical as it stands.
     fn of(payload: &'a [u8]) -> Option<Vec<u8>> {
-        let mut canonical = CanonicalHash { payload, written_to: 0, written: Vec::new() };
+        let mut canonical =
+            CanonicalHash { payload, written_to: 0, written: Vec::with_capacity(WRITTEN_BYTES_HINT) };
         let mut open: Vec<OpenContainer> = Vec::new();
         let mut at = 0;
         loop {

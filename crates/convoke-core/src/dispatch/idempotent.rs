@@ -314,6 +314,6 @@ impl NodeInner {
             Some(key) => key.to_string(),
             None => envelope.id().to_string(),
         };
-        ClaimKey { scope: format!("{}:{name}", self.identity.namespace), key }
+        ClaimKey { scope: [&self.identity.namespace, name].join(":"), key }
     }
 }

@@ -11,7 +11,11 @@ use std::{
     time::Duration,
 };
 
-use async_nats::{HeaderMap, datetime::parse_rfc3339};
+use async_nats::{
+    HeaderMap, Subject,
+    datetime::parse_rfc3339,
+    header::{NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, NATS_MESSAGE_TTL},
+};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use convoke_core::backend::{
@@ -34,7 +38,6 @@ use crate::{
     incidents::IncidentKind,
     publisher::is_full,
     request::RequestInbox,
-    wire,
 };
 
 /// The longest time that the server may take to answer before the same is sent again.
@@ -43,9 +46,6 @@ const ATTEMPT_MAX: Duration = Duration::from_secs(1);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(400));
 /// The longest time to live that is asked for: a hundred years.
 const TTL_SECONDS_MAX: u64 = 100 * 365 * 24 * 60 * 60;
-
-const EXPECTED: &str = "Nats-Expected-Last-Subject-Sequence";
-const TTL: &str = "Nats-TTL";
 
 /// Nobody's record: it shows that writes are stored. Names of records have a dot.
 const PING: &str = "ping";
@@ -94,6 +94,27 @@ pub(super) struct BucketEntry {
     pub(super) data: Bytes,
 }
 
+/// What a write asks of the server beside storing its data.
+#[derive(Clone, Copy)]
+struct WriteOptions {
+    /// The revision that has to be the latest.
+    expected: Option<u64>,
+    ttl: Option<Duration>,
+}
+
+impl WriteOptions {
+    fn headers(self) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        if let Some(expected) = self.expected {
+            headers.insert(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, expected.to_string());
+        }
+        if let Some(ttl) = self.ttl {
+            headers.insert(NATS_MESSAGE_TTL, seconds(ttl).to_string());
+        }
+        headers
+    }
+}
+
 /// The server's answer when it has stored a record.
 #[derive(Deserialize)]
 struct StoreAck {
@@ -129,7 +150,7 @@ impl RecordBucket {
 
     /// The subject at which changes of a name are heard.
     pub(super) fn subject(&self, name: &str) -> String {
-        format!("{}{name}", self.prefix)
+        [&self.prefix, name].concat()
     }
 
     /// The name that is written at a subject.
@@ -149,16 +170,15 @@ impl RecordBucket {
         deadline: Instant,
     ) -> Result<PutResult, StoreError> {
         let full = || StoreError::unavailable("too many writes are not confirmed yet");
-        let _permit = match timeout_at(deadline, self.access.window.acquire()).await {
-            Ok(permit) => permit.map_err(|_| full())?,
-            Err(_) => return Err(full()),
+        let _permit = match self.access.window.try_acquire() {
+            Ok(permit) => permit,
+            Err(_) => timeout_at(deadline, self.access.window.acquire())
+                .await
+                .map_err(|_| full())?
+                .map_err(|_| full())?,
         };
-        let mut headers = HeaderMap::new();
-        wire::insert(&mut headers, EXPECTED, &expected.to_string());
-        if let Some(ttl) = ttl {
-            wire::insert(&mut headers, TTL, &seconds(ttl).to_string());
-        }
-        match self.ask::<StoreAck>(self.subject(name), Some(headers), data, deadline).await {
+        let options = WriteOptions { expected: Some(expected), ttl };
+        match self.ask::<StoreAck>(self.subject(name), Some(options), data, deadline).await {
             Ok(StoreAck { seq }) => Ok(PutResult::Stored(seq)),
             Err(AnswerRefusal::Answer(answer)) if answer.err_code == api::WRONG_LAST_SEQUENCE => {
                 Ok(PutResult::Changed)
@@ -169,9 +189,8 @@ impl RecordBucket {
 
     /// Replaces the record by an empty one, which the server drops soon after.
     pub(super) async fn remove(&self, name: &str, deadline: Instant) -> Result<(), StoreError> {
-        let mut headers = HeaderMap::new();
-        wire::insert(&mut headers, TTL, &seconds(Duration::ZERO).to_string());
-        let removed = self.ask::<StoreAck>(self.subject(name), Some(headers), Bytes::new(), deadline).await;
+        let options = WriteOptions { expected: None, ttl: Some(Duration::ZERO) };
+        let removed = self.ask::<StoreAck>(self.subject(name), Some(options), Bytes::new(), deadline).await;
         removed.map(drop).map_err(|refusal| self.failed(refusal))
     }
 
@@ -229,13 +248,14 @@ impl RecordBucket {
     async fn ask<T: DeserializeOwned>(
         &self,
         subject: String,
-        headers: Option<HeaderMap>,
+        options: Option<WriteOptions>,
         payload: Bytes,
         deadline: Instant,
     ) -> Result<T, AnswerRefusal> {
+        let subject = Subject::from(subject);
         let (mut backoff, mut told) = (BACKOFF, None);
         loop {
-            let why = match self.attempt(&subject, headers.clone(), payload.clone(), deadline).await {
+            let why = match self.attempt(&subject, options, payload.clone(), deadline).await {
                 Err(AnswerRefusal::Failed(error)) if error.kind() == StoreErrorKind::Unavailable => error,
                 settled => return settled,
             };
@@ -251,23 +271,24 @@ impl RecordBucket {
 
     async fn attempt<T: DeserializeOwned>(
         &self,
-        subject: &str,
-        headers: Option<HeaderMap>,
+        subject: &Subject,
+        options: Option<WriteOptions>,
         payload: Bytes,
         deadline: Instant,
     ) -> Result<T, AnswerRefusal> {
         let BucketAccess { link, inbox, .. } = &*self.access;
-        if !link.connected_by(deadline).await {
+        if !link.is_connected() && !Box::pin(link.connected_by(deadline)).await {
             return Err(AnswerRefusal::Failed(StoreError::unavailable(health::unreachable(link))));
         }
         if let Some(wanted) = self.wanted.as_ref().filter(|_| !self.ready.load(Ordering::Acquire)) {
-            timeout_at(deadline, self.declare(wanted))
+            timeout_at(deadline, Box::pin(self.declare(wanted)))
                 .await
                 .unwrap_or_else(|_| Err(StoreError::unavailable("JetStream did not answer in time")))
                 .map_err(AnswerRefusal::Failed)?;
         }
         let until = deadline.min(Instant::now() + ATTEMPT_MAX);
-        let message = inbox.request(subject.to_owned(), headers, payload, None, until).await;
+        let message =
+            inbox.request(subject.clone(), options.map(WriteOptions::headers), payload, None, until).await;
         let message = message.map_err(|error| {
             AnswerRefusal::Failed(match error.kind() {
                 TransportErrorKind::TooLarge | TransportErrorKind::Refused => StoreError::refused(error),

@@ -14,15 +14,20 @@ pub(super) fn claim(key: &ClaimKey) -> Result<String, StoreError> {
     if !(1..=KEY_BYTES_MAX).contains(&key.key.len()) || !key.key.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(StoreError::refused("an idempotency key has 1 to 255 visible ASCII characters"));
     }
-    let mut name = checkpoint(&key.scope)?;
+    let mut name = escaped(&key.scope, 2 * key.key.len())?;
     name.push('.');
     URL_SAFE_NO_PAD.encode_string(&key.key, &mut name);
     checked(name)
 }
 
-/// The name of a checkpoint. What a name cannot have is written as `=` and two hexadecimal digits.
+/// The name of a checkpoint.
 pub(super) fn checkpoint(scope: &str) -> Result<String, StoreError> {
-    let mut name = String::with_capacity(scope.len() + 8);
+    escaped(scope, 0)
+}
+
+/// A scope as a name, with room to append to it. What a name cannot have is written as `=` and two hexadecimal digits.
+fn escaped(scope: &str, spare_bytes: usize) -> Result<String, StoreError> {
+    let mut name = String::with_capacity(scope.len() + spare_bytes);
     let bytes = scope.as_bytes();
     for (at, &byte) in bytes.iter().enumerate() {
         match byte {

@@ -7,6 +7,8 @@ use uuid::Uuid;
 
 /// The form that is written, and the only one that is read.
 const VERSION: u8 = 1;
+/// Room for all of a record but its answer.
+const HEAD_BYTES_MAX: usize = 96;
 
 /// A claim as it is stored, in MessagePack.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,7 +97,10 @@ impl StoredClaim {
     }
 
     pub(super) fn encode(&self) -> Bytes {
-        rmp_serde::to_vec(self).expect("a record has nothing that MessagePack cannot hold").into()
+        let mut bytes = Vec::with_capacity(HEAD_BYTES_MAX + self.answer.len());
+        rmp_serde::encode::write(&mut bytes, self)
+            .expect("a record has nothing that MessagePack cannot hold");
+        bytes.into()
     }
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
         let unreadable = |why: String| StoreError::refused(format!("a stored claim is none of ours: {why}"));

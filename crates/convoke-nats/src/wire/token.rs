@@ -11,6 +11,8 @@ const UNSAMPLED: &str = "c0";
 /// Id (16), wall clock of the deadline (6), time left (4), number of the call (4).
 const BYTES: usize = 30;
 const TEXT_BYTES: usize = MARK.len() + BYTES / 3 * 4;
+/// The number of a call alone, in base64.
+const BARE_TEXT_BYTES: usize = 6;
 
 /// The last token of a reply subject: finds the waiting call, and carries the envelope of a plain request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,16 +21,12 @@ pub(crate) struct ReplyToken {
     expiry: Option<Expiry>,
     unsampled: bool,
     /// The call that waits. An id can be sent more than once, this number is not used twice at a time.
-    pub(crate) call: u32,
+    call: u32,
 }
 
 impl ReplyToken {
     pub(crate) fn of(envelope: &Envelope, call: u32) -> Self {
         Self { id: envelope.id(), expiry: envelope.expiry, unsampled: envelope.unsampled, call }
-    }
-    /// The token of a call that is no request: to JetStream.
-    pub(crate) fn bare(call: u32) -> Self {
-        Self { id: Uuid::nil(), expiry: None, unsampled: false, call }
     }
 
     pub(crate) fn envelope(self) -> Envelope {
@@ -82,6 +80,25 @@ impl ReplyToken {
     }
 }
 
+/// The reply subject of a call without an envelope, such as one to JetStream. Its token is the call's number alone: the server
+/// copies, hashes and matches each byte several times.
+pub(crate) fn bare_subject(prefix: &str, call: u32) -> String {
+    let mut subject = String::with_capacity(prefix.len() + BARE_TEXT_BYTES);
+    subject.push_str(prefix);
+    URL_SAFE_NO_PAD.encode_string(call.to_be_bytes(), &mut subject);
+    subject
+}
+
+/// The number of the call that a token belongs to, with or without an envelope. `None` for a token that is not ours.
+pub(crate) fn call_of(token: &str) -> Option<u32> {
+    if token.len() != BARE_TEXT_BYTES {
+        return ReplyToken::read(token).map(|token| token.call);
+    }
+    let mut call = [0; 4];
+    URL_SAFE_NO_PAD.decode_slice(token, &mut call).ok()?;
+    Some(u32::from_be_bytes(call))
+}
+
 impl fmt::Display for ReplyToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.subject(""))
@@ -103,6 +120,15 @@ mod tests {
             let read = token.envelope();
             assert_eq!((read.expiry, read.unsampled), (expiry, expiry.is_some()));
         }
+    }
+
+    #[test]
+    fn the_call_is_found_with_and_without_an_envelope() {
+        for call in [0, 7, u32::MAX] {
+            assert_eq!(call_of(&bare_subject("", call)), Some(call));
+            assert_eq!(call_of(&ReplyToken::of(&Envelope::default(), call).to_string()), Some(call));
+        }
+        assert_eq!(["", "AAAA", "AAAA==", "!!!!!!"].map(call_of), [None; 4]);
     }
 
     #[test]

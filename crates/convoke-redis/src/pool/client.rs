@@ -14,7 +14,7 @@ pub(super) enum RedisClient {
 impl RedisClient {
     pub(super) async fn send(&self, cmd: &Cmd) -> RedisResult<Value> {
         match self.clone() {
-            Self::Single(mut connection) => cmd.query_async(&mut connection).await,
+            Self::Single(mut connection) => connection.send_packed_command(cmd).await?.extract_error(),
             Self::Cluster(mut connection) => cmd.query_async(&mut connection).await,
         }
     }
