@@ -122,6 +122,9 @@ impl ClusterInner {
 
     /// The node, as soon as it has its place.
     async fn node(&self, deadline: Instant) -> Result<Arc<RaftNode>, Error> {
+        if let Some(node) = self.running() {
+            return Ok(node);
+        }
         let mut phase = self.phase.subscribe();
         let settled = phase.wait_for(|phase| !matches!(phase, NodePhase::Waiting(_)));
         match timeout_at(deadline, settled).await {

@@ -3,6 +3,7 @@
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
+use postcard::ser_flavors::Size;
 use serde::{Serialize, de::DeserializeOwned};
 
 /// The first byte of each command and answer.
@@ -10,9 +11,15 @@ const VERSION: u8 = 1;
 
 /// A command or an answer, behind the version byte.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Bytes {
-    postcard::to_extend(value, vec![VERSION])
-        .map(Bytes::from)
-        .expect("our own types have nothing postcard refuses")
+    encode_behind(&[VERSION], value).map(Bytes::from).expect("our own types have nothing postcard refuses")
+}
+
+/// A value behind a head. It is measured first, so that it takes one allocation without spare room.
+pub(crate) fn encode_behind<T: Serialize + ?Sized>(head: &[u8], value: &T) -> postcard::Result<Vec<u8>> {
+    let size: usize = postcard::serialize_with_flavor(value, Size::default())?;
+    let mut bytes = Vec::with_capacity(head.len() + size);
+    bytes.extend_from_slice(head);
+    postcard::to_extend(value, bytes)
 }
 
 /// `None` for what is of another version, is no `T`, or has something behind it.
@@ -30,7 +37,7 @@ fn whole<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
 
 /// Writes one record of an image: its length, then itself.
 pub(crate) fn write_record<T: Serialize>(to: &mut dyn Write, record: &T) -> io::Result<()> {
-    let bytes = postcard::to_stdvec(record).map_err(io::Error::other)?;
+    let bytes = encode_behind(&[], record).map_err(io::Error::other)?;
     let len = u32::try_from(bytes.len()).map_err(io::Error::other)?;
     to.write_all(&len.to_le_bytes())?;
     to.write_all(&bytes)

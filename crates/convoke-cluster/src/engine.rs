@@ -3,6 +3,7 @@
 pub(crate) mod bootstrap;
 mod disk;
 pub(crate) mod forwarded;
+mod group_commit;
 pub(crate) mod inbound;
 mod leader_contact;
 pub(crate) mod log;

@@ -21,6 +21,7 @@ use uuid::Uuid;
 
 use super::{
     forwarded::ForwardedHandler,
+    group_commit::ProposalQueue,
     leader_contact::LeaderContact,
     node_file::ClusterPlace,
     raft::Raft,
@@ -63,6 +64,7 @@ pub(crate) struct RaftNode {
     reach: Arc<dyn ReachMembers>,
     clock: Clock,
     origins: RequestIds,
+    proposals: ProposalQueue,
     leadership: tokio::sync::watch::Sender<Leadership>,
     heard: Arc<LeaderContact>,
     application: ForwardedHandler,
@@ -91,6 +93,7 @@ impl RaftNode {
             application,
         } = parts;
         let origins = RequestIds::new(client, *applied.borrow());
+        let proposals = ProposalQueue::start(raft.clone(), applied.clone());
         let (gate, leader_changes, changing) = (TenureGate::new(), AtomicU64::new(0), Mutex::new(()));
         Self {
             id,
@@ -102,6 +105,7 @@ impl RaftNode {
             reach,
             clock,
             origins,
+            proposals,
             leadership,
             heard,
             application,

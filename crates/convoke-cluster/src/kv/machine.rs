@@ -15,6 +15,7 @@ pub use image::Picture;
 use imbl::{OrdMap, OrdSet};
 pub(super) use read::RemainingKeys;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use super::{
     Value,
@@ -25,7 +26,7 @@ use crate::{At, StateMachine, codec};
 /// The replicated half of the store: what [`Kv`](crate::kv::Kv) writes to and reads from.
 #[derive(Debug, Clone)]
 pub struct Machine {
-    entries: OrdMap<Bytes, KvEntry>,
+    entries: OrdMap<StoredKey, KvEntry>,
     /// The keys by the time at which they end. Derived from `entries`.
     expiries: OrdSet<(u64, Bytes)>,
     /// Keys and values. Derived from `entries`.
@@ -37,6 +38,9 @@ pub struct Machine {
     /// Of this node, not replicated.
     changes: RecentChanges,
 }
+
+/// A key in the tree. A short one lies in the tree's own node, so that a search does not follow a pointer for each comparison.
+type StoredKey = SmallVec<[u8; 32]>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct KvEntry {
@@ -76,33 +80,39 @@ impl Machine {
         {
             return KvAnswer::Fenced { newest };
         }
-        if self.entries.get(key).is_some_and(|entry| entry.is_over(at.steady_ms)) {
-            self.expire(at, &key.clone());
+        let mut found = self.entries.get(&key[..]);
+        if found.is_some_and(|entry| entry.is_over(at.steady_ms)) {
+            self.expire(at, key);
+            found = None;
         }
-        let current = self.entries.get(key).map(|entry| entry.version);
+        let current = found.map(|entry| entry.version);
+        let bytes_before = found.map_or(0, |entry| entry.bytes(key));
         if !when.holds(current) {
             return KvAnswer::Conflict { current };
         }
         match command {
-            KvCommand::Put { key, value, ttl_ms, .. } => self.put(at, key, value, ttl_ms),
+            KvCommand::Put { key, value, ttl_ms, .. } => self.put(at, key, value, ttl_ms, bytes_before),
             KvCommand::Delete { key, .. } => self.delete(at, key),
         }
     }
 
-    fn put(&mut self, at: At, key: Bytes, value: Bytes, ttl_ms: Option<u64>) -> KvAnswer {
-        let before = self.entries.get(&key).map_or(0, |entry| entry.bytes(&key));
+    fn put(&mut self, at: At, key: Bytes, value: Bytes, ttl_ms: Option<u64>, bytes_before: u64) -> KvAnswer {
         let ends_ms = ttl_ms.map(|ttl| at.steady_ms.saturating_add(ttl));
         let entry = KvEntry { value, version: at.index, ends_ms };
-        let after = entry.bytes(&key);
-        if after > before && self.bytes - before + after > self.bytes_max {
+        let bytes = self.bytes - bytes_before + entry.bytes(&key);
+        // A store over its limit still accepts a write that does not grow it.
+        if bytes > self.bytes.max(self.bytes_max) {
             return KvAnswer::Refused(KvRefusal::Full);
         }
-        let existed = self.remove(&key).is_some();
-        self.bytes += after;
+        self.bytes = bytes;
+        let value = entry.told(at.steady_ms);
+        let replaced = self.entries.insert(StoredKey::from_slice(&key), entry);
+        if let Some(ends) = replaced.as_ref().and_then(|entry| entry.ends_ms) {
+            self.expiries.remove(&(ends, key.clone()));
+        }
         ends_ms.and_then(|ends| self.expiries.insert((ends, key.clone())));
-        self.changes.push(Change::Put { key: key.clone(), value: entry.told(at.steady_ms) });
-        self.entries.insert(key, entry);
-        KvAnswer::Done { index: at.index, existed }
+        self.changes.push(Change::Put { key, value });
+        KvAnswer::Done { index: at.index, existed: replaced.is_some() }
     }
 
     fn delete(&mut self, at: At, key: Bytes) -> KvAnswer {
@@ -121,7 +131,7 @@ impl Machine {
 
     /// Keeps what is derived in step.
     fn remove(&mut self, key: &Bytes) -> Option<KvEntry> {
-        let entry = self.entries.remove(key)?;
+        let entry = self.entries.remove(&key[..])?;
         self.bytes -= entry.bytes(key);
         entry.ends_ms.and_then(|ends| self.expiries.remove(&(ends, key.clone())));
         Some(entry)

@@ -14,8 +14,9 @@ use super::{
 use crate::engine::snapshot::sync_folder;
 
 /// So many zeros are written and synced ahead of the records, so that syncing a record need not change the file's
-/// length, which costs a file system several writes.
-const AHEAD_BYTES: u64 = 4 * 1024 * 1024;
+/// length, which costs a file system several writes. The amount is small, because all members write zeros at the same
+/// entry and proposals wait meanwhile.
+const AHEAD_BYTES: u64 = 512 * 1024;
 
 const SEGMENT: &str = "log";
 const DRAFT: &str = "log-draft";
@@ -60,9 +61,9 @@ impl OpenSegment {
         let end = bytes.len() as u64;
         file.seek(SeekFrom::Start(settled))?;
         file.write_all(&bytes[usize::try_from(settled).expect("it was read into memory")..])?;
+        // What is behind the end may be of a batch that was torn. It is cut off, lest it be taken for records later.
+        file.set_len(end)?;
         file.sync_all()?;
-        // What is behind the end may be of a batch that was torn. It becomes zeros before anything is written, lest it
-        // be taken for records later.
         Ok(Self { file, reader, end, settled: end, filled: end })
     }
 

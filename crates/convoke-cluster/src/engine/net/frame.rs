@@ -5,6 +5,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::kind::FrameKind;
+use crate::codec::encode_behind;
 
 /// The version of the frames. Another one is another protocol.
 pub(crate) const VERSION: u8 = 1;
@@ -13,6 +14,8 @@ pub(super) const HEAD_BYTES: usize = 4 + 1 + 1;
 /// The bytes that are read at once, and how far the buffer grows ahead of what has arrived: whoever announces much and
 /// sends little makes nobody hold much.
 const READ_BYTES: usize = 64 * 1024;
+/// The buffer is used while it has this much room. Frames share it, so making room for each would allocate for each.
+const READ_BYTES_MIN: usize = READ_BYTES / 2;
 
 /// A message on the wire: `length u32 LE | version u8 | kind u8 | body`. The length counts what follows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,9 +67,7 @@ impl WireFrame {
 
 /// The bytes of one frame.
 pub(crate) fn encode<T: Serialize + ?Sized>(kind: FrameKind, message: &T) -> Result<Bytes, FrameError> {
-    let mut bytes = Vec::with_capacity(256);
-    bytes.extend_from_slice(&[0, 0, 0, 0, VERSION, kind as u8]);
-    let mut bytes = postcard::to_extend(message, bytes)
+    let mut bytes = encode_behind(&[0, 0, 0, 0, VERSION, kind as u8], message)
         .map_err(|error| FrameError::Body { kind, why: error.to_string() })?;
     let body = bytes.len() - HEAD_BYTES;
     if body > kind.body_bytes_max() {
@@ -129,7 +130,9 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             if let Some(frame) = decode(&mut self.arrived, accepts)? {
                 return Ok(Some(frame));
             }
-            self.arrived.reserve(READ_BYTES);
+            if self.arrived.capacity() - self.arrived.len() < READ_BYTES_MIN {
+                self.arrived.reserve(READ_BYTES);
+            }
             if self.from.read_buf(&mut self.arrived).await? == 0 {
                 return if self.arrived.is_empty() {
                     Ok(None)

@@ -42,17 +42,18 @@ impl RaftNode {
         if is_member(&members.membership) { Ok(()) } else { Err(failed(&Error::removed())) }
     }
 
+    /// Answers a request on this node. Boxes the large futures, so that the future of a proposal stays small.
     pub(crate) async fn answer_here(&self, ask: MemberRequest, deadline: Instant) -> MemberResponse {
         match ask {
             MemberRequest::Leader => self.leader_here(),
             MemberRequest::Propose { origin, op } => self.propose_here(Some(origin), op, deadline).await,
-            MemberRequest::ReadIndex { lease } => self.read_index_here(lease, deadline).await,
-            MemberRequest::Change(change) => self.change_here(change, deadline).await,
+            MemberRequest::ReadIndex { lease } => Box::pin(self.read_index_here(lease, deadline)).await,
+            MemberRequest::Change(change) => Box::pin(self.change_here(change, deadline)).await,
             MemberRequest::TakePlace { place, .. } => failed(&Error::refused(format!(
                 "this node has a place, {}, and takes no other: {place:?}",
                 self.id
             ))),
-            MemberRequest::Handle(request) => self.application.handle(&request).await,
+            MemberRequest::Handle(request) => Box::pin(self.application.handle(&request)).await,
         }
     }
 

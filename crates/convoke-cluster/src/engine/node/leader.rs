@@ -40,8 +40,8 @@ impl RaftNode {
             return failed(&error);
         }
         let proposal = Proposal { time_ms: (self.clock)(), origin, op };
-        match timeout_at(deadline, self.raft.client_write(proposal)).await {
-            Ok(Ok(written)) => MemberResponse::Applied(written.data),
+        match timeout_at(deadline, self.proposals.propose(proposal)).await {
+            Ok(Ok(applied)) => MemberResponse::Applied(applied),
             Ok(Err(error)) => refused(error),
             Err(_) => failed(&Error::timed_out()),
         }

@@ -3,7 +3,7 @@ use std::io::{self, Read, Write};
 use bytes::Bytes;
 use imbl::OrdMap;
 
-use super::{KvEntry, Machine, NewestFences};
+use super::{KvEntry, Machine, NewestFences, StoredKey};
 use crate::{
     Image,
     codec::{self, damaged},
@@ -17,7 +17,7 @@ const RECORD_BYTES_MAX: usize = KEY_BYTES_MAX + VALUE_BYTES_MAX + 64;
 /// The store between two commands. Shares what it can with the store that goes on.
 #[derive(Debug)]
 pub struct Picture {
-    entries: OrdMap<Bytes, KvEntry>,
+    entries: OrdMap<StoredKey, KvEntry>,
     fences: NewestFences,
     index: u64,
 }
@@ -35,7 +35,7 @@ impl Image for Picture {
         codec::write_record(to, &self.index)?;
         self.fences.write(to)?;
         codec::write_count(to, self.entries.len())?;
-        self.entries.iter().try_for_each(|entry| codec::write_record(to, &entry))
+        self.entries.iter().try_for_each(|(key, entry)| codec::write_record(to, &(&key[..], entry)))
     }
 }
 
@@ -57,12 +57,12 @@ impl Machine {
 
     fn put_back(&mut self, from: &mut dyn Read) -> io::Result<()> {
         let (key, entry): (Bytes, KvEntry) = codec::read_record(from, RECORD_BYTES_MAX)?;
-        if self.entries.get_max().is_some_and(|(last, _)| *last >= key) {
+        if self.entries.get_max().is_some_and(|(last, _)| last[..] >= key[..]) {
             return Err(damaged("keys that are not in order"));
         }
         self.bytes += entry.bytes(&key);
         entry.ends_ms.and_then(|ends| self.expiries.insert((ends, key.clone())));
-        self.entries.insert(key, entry);
+        self.entries.insert(StoredKey::from_slice(&key), entry);
         Ok(())
     }
 }

@@ -3,7 +3,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use imbl::OrdMap;
 
-use super::{Change, KvEntry, Machine, RecentChanges};
+use super::{Change, KvEntry, Machine, RecentChanges, StoredKey};
 use crate::kv::{
     Page, Value,
     limits::{PAGE_BYTES_MAX, PAGE_VISITS_MAX},
@@ -28,7 +28,7 @@ impl Machine {
             _ => Bound::Included(prefix),
         };
         let mut page = Page::default();
-        let (mut bytes, mut visits, mut last) = (0, 0, None::<&Bytes>);
+        let (mut bytes, mut visits, mut last) = (0, 0, None);
         for (key, entry) in self.entries.range::<_, [u8]>((start, Bound::Unbounded)) {
             if !key.starts_with(prefix) {
                 return page;
@@ -37,14 +37,15 @@ impl Machine {
             let size = key.len() + told;
             let is_full = page.entries.len() >= max || (bytes > 0 && bytes + size > PAGE_BYTES_MAX);
             if is_full || visits >= PAGE_VISITS_MAX {
-                page.next = last.cloned();
+                page.next = last.map(Bytes::copy_from_slice);
                 return page;
             }
-            (visits, last) = (visits + 1, Some(key));
+            (visits, last) = (visits + 1, Some(&key[..]));
             if !entry.is_over(now_ms) {
                 bytes += size;
                 let value = entry.told(now_ms);
-                page.entries.push((key.clone(), Value { bytes: value.bytes.slice(..told), ..value }));
+                page.entries
+                    .push((Bytes::copy_from_slice(key), Value { bytes: value.bytes.slice(..told), ..value }));
             }
         }
         page
@@ -63,7 +64,7 @@ impl Machine {
 
 /// The keys that were there at one moment, told as changes. Holds on to the values of that moment until it is told.
 pub(in crate::kv) struct RemainingKeys {
-    entries: OrdMap<Bytes, KvEntry>,
+    entries: OrdMap<StoredKey, KvEntry>,
     prefix: Bytes,
     last: Option<Bytes>,
     now_ms: u64,
@@ -83,7 +84,8 @@ impl Iterator for RemainingKeys {
         let rest = self.entries.range::<_, [u8]>((start, Bound::Unbounded));
         let mut there = rest.take_while(|(key, _)| key.starts_with(&self.prefix));
         let (key, entry) = there.find(|(_, entry)| !entry.is_over(self.now_ms))?;
+        let key = Bytes::copy_from_slice(key);
         self.last = Some(key.clone());
-        Some(Change::Put { key: key.clone(), value: entry.told(self.now_ms) })
+        Some(Change::Put { key, value: entry.told(self.now_ms) })
     }
 }

@@ -412,7 +412,7 @@ proptest! {
                     }
                 }
             }
-            let there: BTreeMap<_, _> = machine.entries.iter().map(|(key, entry)| (key.clone(), entry.version)).collect();
+            let there: BTreeMap<_, _> = machine.entries.iter().map(|(key, entry)| (Bytes::copy_from_slice(key), entry.version)).collect();
             prop_assert_eq!(&seen, &there);
         }
     }

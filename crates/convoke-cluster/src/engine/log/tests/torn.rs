@@ -36,6 +36,17 @@ fn whole_before(boundaries: &[usize], offset: usize) -> u64 {
 }
 
 #[tokio::test]
+async fn a_torn_batch_is_cut_off_however_long_it_is() {
+    let folder = of_batches(&[(1, 400_000), (3, 400_000)]).await;
+    let (path, mut bytes, boundaries) = written(folder.path());
+    let synced = boundaries[3];
+    bytes[synced..synced + 512].fill(0);
+    fs::write(&path, &bytes).unwrap();
+    assert_eq!(entries_of(&folder, 400_000).await, 1);
+    assert!(fs::read(&path).unwrap()[synced..].iter().all(|byte| *byte == 0));
+}
+
+#[tokio::test]
 async fn whatever_of_the_last_entry_was_written_the_others_are_there_and_the_log_goes_on() {
     let folder = of_batches(&[(2, 40), (1, 40)]).await;
     let (path, bytes, boundaries) = written(folder.path());
