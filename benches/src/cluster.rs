@@ -74,7 +74,8 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
                     d_engine.borrow_mut().measure(operation, callers, time)
                 }));
             }
-            let figures = rounds::run(plan, sides)?;
+            let plan = if callers == 1 { *plan } else { plan.with_goal_rounds() };
+            let figures = rounds::run(&plan, sides)?;
             report.table(
                 &format!("{words} a replicated store, {callers} at a time"),
                 unit(callers),

@@ -105,9 +105,10 @@ pub(crate) fn to_each_node(plan: &Plan, report: &mut Report) -> Result<(), BoxEr
         Side::new("Convoke, inbox on the server", |time| durable.measure(time)),
     ];
     sides.extend(others(&server.url(), audience)?);
-    let figures = rounds::run(plan, sides)?;
+    let figures = rounds::run(&plan.with_goal_rounds(), sides)?;
     report.table("events to three nodes over JetStream", UNIT, &figures);
     report.ratio(&figures[0], &figures[2], Goal::AtLeast(RATIO_MIN));
+    report.by_hand(&figures[0], &figures[3]);
     report.ratio(&figures[1], &figures[2], Goal::AtLeast(INBOX_RATIO_MIN));
     Ok(())
 }
@@ -129,7 +130,7 @@ pub(crate) fn to_a_group(plan: &Plan, report: &mut Report) -> Result<(), BoxErro
 fn others(url: &str, audience: Audience) -> Result<Vec<Side<'static>>, BoxError> {
     let forms = [
         ("async-nats with message ids", Form::WithIds),
-        ("async-nats with UUIDs, and one kind of event among several", Form::OfAKind),
+        ("the steps of a node without an inbox, by hand", Form::ByHand),
         ("async-nats without ids", Form::Bare),
     ];
     let mut sides = Vec::new();

@@ -120,7 +120,7 @@ impl Scene {
             })
         };
         let sides = IN_FLIGHT.map(|in_flight| side(in_flight, load(in_flight, TEXT_BYTES), 1.0));
-        let figures = rounds::run(plan, sides.into())?;
+        let figures = rounds::run(&plan.with_goal_rounds(), sides.into())?;
         compare(report, "calls, by how many are in flight", CPU_OF_A_CALL, &figures);
         let sides = TEXTS.map(|bytes| side(bytes, load(16, bytes), bytes as f64 / 1e3));
         let figures = rounds::run(plan, sides.into())?;

@@ -1,6 +1,7 @@
 //! Idempotent commands that do nothing else, beside the two steps that each takes: claim the key, store the outcome. All of it is in
 //! this process, so that the stores are what is measured.
 
+mod by_hand;
 mod ours;
 mod raw;
 
@@ -9,6 +10,7 @@ use std::time::Duration;
 use convoke_bench_driver::{Caller, Load, LoadResult, drive};
 use convoke_testing::servers::{NatsServer, PostgresServer, RedisServer};
 
+use self::by_hand::ByHand;
 use crate::{
     BoxError, Plan,
     message::TEXT_BYTES,
@@ -39,6 +41,8 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
     let raw_nats = place.run(raw::OnNats::connect(nats.url()))?;
     let raw_postgres = place.run(raw::OnPostgres::connect(postgres.url()))?;
     let raw_sqlite = place.run(raw::OnSqlite::open(file("raw.db")))?;
+    let redis_by_hand = place.run(ByHand::on_redis(redis.url()))?;
+    let nats_by_hand = place.run(ByHand::on_nats(nats.url()))?;
     let beside = |index: usize| {
         let (store, node) = &ours[index];
         Side::new(format!("Convoke, {store}"), |time| measure(&place, node, time))
@@ -47,18 +51,23 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
     let sides = vec![
         beside(0),
         Side::new("the same scripts, Redis", |time| measure(&place, &raw_redis, time)),
+        Side::new("the same steps by hand, Redis", |time| measure(&place, &redis_by_hand, time)),
         beside(1),
         Side::new("create and update, NATS", |time| measure(&place, &raw_nats, time)),
+        Side::new("the same steps by hand, NATS", |time| measure(&place, &nats_by_hand, time)),
         beside(2),
         Side::new("insert and update, Postgres", |time| measure(&place, &raw_postgres, time)),
         beside(3),
         Side::new("insert and update, SQLite", |time| measure(&place, &raw_sqlite, time)),
     ];
-    let figures = rounds::run(plan, sides)?;
+    let figures = rounds::run(&plan.with_goal_rounds(), sides)?;
     let title = format!("idempotent commands, {IN_FLIGHT} in flight");
     report.table(&title, Unit { name: "commands/s, higher is better", decimals: 0 }, &figures);
-    for pair in figures.chunks_exact(2) {
-        report.ratio(&pair[0], &pair[1], Goal::AtLeast(RATIO_MIN));
+    for store in figures.chunk_by(|_, next| !next.name.starts_with("Convoke")) {
+        report.ratio(&store[0], &store[1], Goal::AtLeast(RATIO_MIN));
+        if let Some(by_hand) = store.get(2) {
+            report.by_hand(&store[0], by_hand);
+        }
     }
     Ok(())
 }

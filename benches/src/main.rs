@@ -103,6 +103,9 @@ struct Plan {
     /// Rounds; in each, every side is measured once.
     #[arg(long, default_value_t = 11, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
+    /// Rounds where a few percent decide about a goal. Default: as many as `--rounds`.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    goal_rounds: Option<u32>,
     /// Seconds per side and round.
     #[arg(long, default_value_t = 0.8, value_parser = seconds)]
     seconds: f64,
@@ -112,6 +115,11 @@ struct Plan {
 }
 
 impl Plan {
+    /// The plan of a table in which a few percent decide about a goal.
+    fn with_goal_rounds(&self) -> Self {
+        Self { rounds: self.goal_rounds.unwrap_or(self.rounds), ..*self }
+    }
+
     fn time(&self) -> Duration {
         Duration::from_secs_f64(self.seconds)
     }
@@ -181,6 +189,7 @@ const ALL: &[Measure] = &[
     local::run,
     local::with_behaviors,
     local::publish,
+    requests::beside_async_nats,
     requests::beside_all,
     requests::open_loop,
     requests::observed,
@@ -206,9 +215,10 @@ fn all(plan: &Plan, into: &Path) -> Result<bool, BoxError> {
     }
     report.print_goals();
     let about = format!(
-        "Made by `make bench`: {} rounds of {} s for each side, in turn, on {}, in {} minutes. Medians; [how to read them](../README.md).",
+        "Made by `make bench`: {} rounds of {} s for each side, in turn, and {} for most goals; on {}, in {} minutes. Medians; [how to read them](../README.md).",
         plan.rounds,
         plan.seconds,
+        plan.with_goal_rounds().rounds,
         machine(),
         begun.elapsed().as_secs().div_ceil(60),
     );

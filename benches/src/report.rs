@@ -64,13 +64,24 @@ struct Comparison {
     theirs: String,
     value: f64,
     goal: Goal,
+    /// The ratio to a program that does the same steps by hand, where there is one.
+    by_hand: Option<f64>,
 }
 
 impl Comparison {
-    fn cells(&self) -> [String; 6] {
+    fn cells(&self) -> [String; 7] {
         let met = self.goal.verdict(self.value).map_or("", |reached| if reached { "yes" } else { "**no**" });
         let ratio = if self.theirs.is_empty() { String::new() } else { format!("{:.2}", self.value) };
-        [self.what.clone(), self.ours.clone(), self.theirs.clone(), ratio, self.goal.words(), met.to_owned()]
+        let by_hand = self.by_hand.map(|ratio| format!("{ratio:.2}")).unwrap_or_default();
+        [
+            self.what.clone(),
+            self.ours.clone(),
+            self.theirs.clone(),
+            ratio,
+            self.goal.words(),
+            met.to_owned(),
+            by_hand,
+        ]
     }
 }
 
@@ -93,21 +104,17 @@ impl Report {
         if !theirs.is_measured() {
             return;
         }
-        let mut pairs: Vec<f64> =
-            ours.each().zip(theirs.each()).map(|(ours, theirs)| ours / theirs).collect();
-        if ours.samples.len() != theirs.samples.len() {
-            pairs = vec![ours.median() / theirs.median()]; // a peer failed in a round, so what is left are no pairs
-        }
-        let (least, most) = (fold(&pairs, f64::min), fold(&pairs, f64::max));
-        let value = median(pairs);
-        println!(
-            "  {} / {}: {value:.3} ({least:.3} to {most:.3}){}",
-            ours.name,
-            theirs.name,
-            said(value, goal),
-        );
+        let value = print_ratio(ours, theirs, goal);
         let their_figure = format!("{} ({})", self.figure(theirs.median()), theirs.name);
         self.compare(ours, their_figure, value, goal);
+    }
+
+    /// Adds to the last comparison how Convoke stands beside the same steps by hand. That tells the cost of the steps from the cost
+    /// of the framework, and does not change whether the goal is met.
+    pub(crate) fn by_hand(&mut self, ours: &Figures, by_hand: &Figures) {
+        if let Some(last) = self.comparisons.last_mut() {
+            last.by_hand = Some(print_ratio(ours, by_hand, Goal::None));
+        }
     }
 
     /// Holds the median of a side of the last table against a limit.
@@ -125,7 +132,7 @@ impl Report {
     fn compare(&mut self, ours: &Figures, theirs: String, value: f64, goal: Goal) {
         let what = format!("{}: {}", self.title, ours.name);
         let ours = self.figure(ours.median());
-        self.comparisons.push(Comparison { what, ours, theirs, value, goal });
+        self.comparisons.push(Comparison { what, ours, theirs, value, goal, by_hand: None });
     }
 
     fn figure(&self, value: f64) -> String {
@@ -161,11 +168,24 @@ impl Report {
         format!("# Results\n\n{about}\n\n## Goals\n\n{goals}\n{plots}## All figures\n{}", self.tables)
     }
 
-    fn goals(&self) -> Vec<[String; 6]> {
-        let head = ["", "Convoke", "beside", "ratio", "goal", "met"].map(str::to_owned);
+    fn goals(&self) -> Vec<[String; 7]> {
+        let head = ["", "Convoke", "beside", "ratio", "goal", "met", "ratio to the same steps by hand"]
+            .map(str::to_owned);
         let with_goal = self.comparisons.iter().filter(|comparison| !matches!(comparison.goal, Goal::None));
         std::iter::once(head).chain(with_goal.map(Comparison::cells)).collect()
     }
+}
+
+/// Prints the median of the rounds' ratios with the least and the greatest, and returns it.
+fn print_ratio(ours: &Figures, theirs: &Figures, goal: Goal) -> f64 {
+    let mut pairs: Vec<f64> = ours.each().zip(theirs.each()).map(|(ours, theirs)| ours / theirs).collect();
+    if ours.samples.len() != theirs.samples.len() {
+        pairs = vec![ours.median() / theirs.median()]; // a peer failed in a round, so what is left are no pairs
+    }
+    let (least, most) = (fold(&pairs, f64::min), fold(&pairs, f64::max));
+    let value = median(pairs);
+    println!("  {} / {}: {value:.3} ({least:.3} to {most:.3}){}", ours.name, theirs.name, said(value, goal));
+    value
 }
 
 fn row(side: &Figures, unit: Unit) -> [String; 7] {
@@ -289,10 +309,11 @@ mod tests {
         report.ratio(&ours, &theirs, Goal::AtLeast(0.5));
         assert!(report.reached());
         report.ratio(&ours, &theirs, Goal::AtLeast(0.95));
+        report.by_hand(&ours, &side("by hand", 40.0));
         assert!(!report.reached());
         let page = report.page("One run.");
         assert!(
-            page.contains("| requests: convoke | 50 | 100 (raw) | 0.50 | at least 0.95 | **no** |"),
+            page.contains("| requests: convoke | 50 | 100 (raw) | 0.50 | at least 0.95 | **no** | 1.25 |"),
             "{page}"
         );
     }

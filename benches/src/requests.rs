@@ -53,16 +53,25 @@ fn own() -> Result<Vec<Contender>, BoxError> {
 }
 
 pub(crate) fn beside_async_nats(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
-    let contenders = own()?;
-    tell(report, Shape::SMALL, &contenders, &run(plan, Shape::SMALL, &contenders)?, goal);
+    let mut contenders = own()?;
+    contenders.push(Contender::own("the same steps by hand", Library::ByHand, Flavor::MultiThread)?);
+    let (shape, goals) = (Shape::SMALL, [Goal::AtMost(1.05), Goal::AtLeast(0.95)]);
+    let tables = run(&plan.with_goal_rounds(), shape, &contenders)?;
+    for ((figures, &in_flight), goal) in tables.iter().zip(shape.in_flight).zip(goals) {
+        report.table(&format!("{}, beside the raw client", shape.words(in_flight)), unit(in_flight), figures);
+        if let [ours, raw, .., by_hand] = &figures[..] {
+            report.ratio(ours, raw, goal);
+            report.by_hand(ours, by_hand);
+        }
+    }
     Ok(())
 }
 
-fn goal(in_flight: usize) -> Goal {
-    match in_flight {
-        1 => Goal::AtMost(1.05),
-        64 => Goal::AtLeast(0.95),
-        _ => Goal::None,
+fn unit(in_flight: usize) -> Unit {
+    if in_flight == 1 {
+        Unit { name: "p50 in us, lower is better", decimals: 1 }
+    } else {
+        Unit { name: "requests/s, higher is better", decimals: 0 }
     }
 }
 
@@ -73,13 +82,13 @@ pub(crate) fn beside_all(plan: &Plan, report: &mut Report) -> Result<(), BoxErro
     contenders.extend(Contender::peers());
     let small = Shape { in_flight: IN_FLIGHT, ..Shape::SMALL };
     let tables = run(plan, small, &contenders)?;
-    tell(report, small, &contenders, &tables, goal);
+    tell(report, small, &contenders, &tables, Goal::None);
     plot(report, small, &tables);
     let large = Shape { text_bytes: 4076, ..small };
-    tell(report, large, &contenders, &run(plan, large, &contenders)?, |_| Goal::None);
+    tell(report, large, &contenders, &run(plan, large, &contenders)?, Goal::None);
     let three = Shape { responders: 3, ..small };
     contenders.retain(|contender| contender.shares_requests);
-    tell(report, three, &contenders, &run(plan, three, &contenders)?, |_| Goal::None);
+    tell(report, three, &contenders, &run(plan, three, &contenders)?, Goal::None);
     Ok(())
 }
 
@@ -148,7 +157,13 @@ pub(crate) fn observed(plan: &Plan, report: &mut Report) -> Result<(), BoxError>
         )?,
         Contender::own("Convoke without an SDK", Library::Convoke, Flavor::MultiThread)?,
     ];
-    tell(report, shape, &contenders, &run(plan, shape, &contenders)?, |_| Goal::AtLeast(0.97));
+    tell(
+        report,
+        shape,
+        &contenders,
+        &run(&plan.with_goal_rounds(), shape, &contenders)?,
+        Goal::AtLeast(0.97),
+    );
     Ok(())
 }
 
@@ -186,21 +201,10 @@ pub(crate) fn run(
 }
 
 /// Adds a table for each number in flight, and compares Convoke, which is the first contender, to the second one.
-fn tell(
-    report: &mut Report,
-    shape: Shape,
-    contenders: &[Contender],
-    tables: &[Vec<Figures>],
-    goal: fn(usize) -> Goal,
-) {
+fn tell(report: &mut Report, shape: Shape, contenders: &[Contender], tables: &[Vec<Figures>], goal: Goal) {
     for (figures, &in_flight) in tables.iter().zip(shape.in_flight) {
-        let unit = if in_flight == 1 {
-            Unit { name: "p50 in us, lower is better", decimals: 1 }
-        } else {
-            Unit { name: "requests/s, higher is better", decimals: 0 }
-        };
-        report.table(&shape.words(in_flight), unit, figures);
-        report.ratio(&figures[0], &figures[1], goal(in_flight));
+        report.table(&shape.words(in_flight), unit(in_flight), figures);
+        report.ratio(&figures[0], &figures[1], goal);
         if in_flight == 64 {
             let frameworks = figures.iter().zip(contenders).filter(|(_, contender)| contender.is_peer);
             frameworks.for_each(|(framework, _)| report.ratio(&figures[0], framework, Goal::AtLeast(1.0)));

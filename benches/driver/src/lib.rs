@@ -30,7 +30,7 @@ pub struct Echo {
 
 /// Who sends, publishes or writes, and how. Each task has a clone.
 pub trait Caller: Clone + Send + Sync + 'static {
-    /// Caller, waits for the answer and reads it. The number comes back.
+    /// Sends, waits for the answer and reads it. The number comes back.
     fn call(&self, number: u32, text: String) -> impl Future<Output = Result<u32, BoxError>> + Send;
 }
 
@@ -232,7 +232,7 @@ async fn call_until(
     text: Arc<str>,
     end: Instant,
 ) -> Result<Vec<u32>, BoxError> {
-    let mut latencies_ns = Vec::with_capacity(1 << 14);
+    let mut latencies_ns = Vec::new();
     for number in first.. {
         let begun = Instant::now();
         if begun >= end {

@@ -1,6 +1,6 @@
 //! The programs of Convoke's replicated store: a node, which also calls itself, and a client over HTTP.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use clap::Args;
@@ -84,8 +84,10 @@ pub(crate) fn run_without_store() -> Result<(), BoxError> {
 /// A client over HTTP, until standard input ends.
 pub(crate) fn run_client(ClientOf { leader }: ClientOf) -> Result<(), BoxError> {
     let runtime = Runtime::new()?;
-    let task = runtime.spawn(answer_lines(move |line| async move {
-        drive_store(HttpCaller { address: leader, connection: Mutex::default() }, &line).await
+    let caller = HttpCaller { address: leader, idle: Arc::default() };
+    let task = runtime.spawn(answer_lines(move |line| {
+        let caller = caller.clone();
+        async move { drive_store(caller, &line).await }
     }));
     runtime.block_on(task)?
 }
@@ -106,29 +108,27 @@ impl Store for Calls {
     }
 }
 
-/// A caller over HTTP. Each clone has a connection of its own.
+/// A caller over HTTP. It keeps its connections from the warm-up on, as the client of etcd does.
+#[derive(Clone)]
 struct HttpCaller {
     address: SocketAddr,
-    connection: Mutex<Option<SendRequest<Full<Bytes>>>>,
-}
-
-impl Clone for HttpCaller {
-    fn clone(&self) -> Self {
-        Self { address: self.address, connection: Mutex::default() }
-    }
+    idle: Arc<Mutex<Vec<SendRequest<Full<Bytes>>>>>,
 }
 
 impl HttpCaller {
-    async fn call(&self, method: Method, path: &str, body: String) -> Result<StatusCode, BoxError> {
-        let mut connection = self.connection.lock().await;
-        if connection.is_none() {
-            let stream = TcpStream::connect(self.address).await?;
-            stream.set_nodelay(true)?;
-            let (requests, driver) = handshake(TokioIo::new(stream)).await?;
-            tokio::spawn(driver);
-            *connection = Some(requests);
+    async fn connection(&self) -> Result<SendRequest<Full<Bytes>>, BoxError> {
+        if let Some(idle) = self.idle.lock().await.pop() {
+            return Ok(idle);
         }
-        let requests = connection.as_mut().ok_or("there is no connection")?;
+        let stream = TcpStream::connect(self.address).await?;
+        stream.set_nodelay(true)?;
+        let (requests, driver) = handshake(TokioIo::new(stream)).await?;
+        tokio::spawn(driver);
+        Ok(requests)
+    }
+
+    async fn call(&self, method: Method, path: &str, body: String) -> Result<StatusCode, BoxError> {
+        let mut requests = self.connection().await?;
         let request = Request::builder()
             .method(method)
             .uri(path)
@@ -136,8 +136,10 @@ impl HttpCaller {
             .header(CONTENT_TYPE, "application/json")
             .body(Full::from(body))?;
         let answered = async {
+            requests.ready().await?;
             let (head, body) = requests.send_request(request).await?.into_parts();
             body.collect().await?;
+            self.idle.lock().await.push(requests);
             Ok(head.status)
         };
         timeout(TIMEOUT, answered).await?

@@ -8,6 +8,7 @@ use std::{
 
 use async_nats::{
     HeaderMap,
+    header::NATS_MESSAGE_ID,
     jetstream::{self, Context, consumer::pull, stream},
 };
 use convoke_bench_driver::Caller;
@@ -23,6 +24,9 @@ use crate::{
     rounds::Sample,
 };
 
+/// The `max_ack_pending` of a node of Convoke.
+const UNACKNOWLEDGED_MAX: i64 = 256;
+
 /// What the events have beside their content, and what consumers take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Form {
@@ -30,8 +34,9 @@ pub(super) enum Form {
     Bare,
     /// Short ids, by which the server stores each once.
     WithIds,
-    /// UUIDs, and one kind of several in the stream: what a service does that has more than one.
-    OfAKind,
+    /// The steps of a node of Convoke: each event has a UUID and a subject with its partition and kind, and a consumer takes one kind
+    /// with a bound on what is in flight, and reads the id and the sequence of each.
+    ByHand,
 }
 
 impl Form {
@@ -39,7 +44,7 @@ impl Form {
         match self {
             Self::Bare => "bare",
             Self::WithIds => "with-ids",
-            Self::OfAKind => "kinds",
+            Self::ByHand => "by-hand",
         }
     }
 
@@ -57,8 +62,7 @@ impl Form {
         let mut nodes = Vec::new();
         for index in 0..NODES {
             let place = NodeRuntime::new(Flavor::MultiThread)?;
-            let consuming =
-                self.consume(url.to_owned(), audience.consumer(index), Arc::clone(&counts.0[index]));
+            let consuming = self.consume(url.to_owned(), audience, index, Arc::clone(&counts.0[index]));
             let task = place.run(consuming)?;
             nodes.push((place, task));
         }
@@ -69,19 +73,26 @@ impl Form {
     async fn consume(
         self,
         url: String,
-        consumer: String,
+        audience: Audience,
+        node: usize,
         count: Arc<Count>,
     ) -> Result<JoinHandle<()>, BoxError> {
         let context = jetstream::new(async_nats::connect(url).await?);
-        let mut config = pull::Config { durable_name: Some(consumer), ..Default::default() }; // explicit ack is its default
-        if self == Self::OfAKind {
-            config.filter_subject = format!("{}.*.happened", self.stream());
+        let mut config = pull::Config { durable_name: Some(audience.consumer(node)), ..Default::default() }; // explicit ack is its default
+        if self == Self::ByHand {
+            config.filter_subject = "by-hand.evt.*.bench.happened.v1".to_owned();
+            if audience == Audience::EachNode {
+                config.max_ack_pending = UNACKNOWLEDGED_MAX;
+            }
         }
         let consumer = context.create_consumer_on_stream(config, self.stream()).await?;
         let mut events = consumer.messages().await?;
         Ok(tokio::spawn(async move {
             while let Some(Ok(message)) = events.next().await {
                 let Ok(event) = decode::<Happened>(&message.payload) else { continue };
+                if self == Self::ByHand && std::hint::black_box(id_and_sequence(&message)).is_none() {
+                    continue;
+                }
                 count.add(&event);
                 if message.ack().await.is_err() {
                     return;
@@ -89,6 +100,11 @@ impl Form {
             }
         }))
     }
+}
+
+fn id_and_sequence(message: &jetstream::Message) -> Option<(Uuid, u64)> {
+    let id = message.headers.as_ref()?.get(NATS_MESSAGE_ID)?.as_str().parse().ok()?;
+    Some((id, message.info().ok()?.stream_sequence))
 }
 
 /// Nodes that take events from durable pull consumers in a task each.
@@ -121,12 +137,15 @@ struct Publisher {
 
 impl Caller for Publisher {
     async fn call(&self, number: u32, text: String) -> Result<u32, BoxError> {
-        let (subject, payload) =
-            (format!("{}.64.happened", self.form.stream()), encode(&Happened { number, text })?);
+        let subject = match self.form {
+            Form::ByHand => "by-hand.evt.64.bench.happened.v1".to_owned(),
+            form => format!("{}.64.happened", form.stream()),
+        };
+        let payload = encode(&Happened { number, text })?;
         let id = match self.form {
             Form::Bare => None,
             Form::WithIds => Some(self.ids.fetch_add(1, Ordering::Relaxed).to_string()),
-            Form::OfAKind => Some(Uuid::now_v7().to_string()),
+            Form::ByHand => Some(Uuid::now_v7().to_string()),
         };
         let stored = match id {
             None => self.context.publish(subject, payload).await?,

@@ -13,8 +13,8 @@ use uuid::Uuid;
 
 use crate::{BoxError, message::encode};
 
-const LEASE_MS: u64 = 30_000;
-const RETENTION_MS: u64 = 24 * 3_600_000;
+pub(super) const LEASE_MS: u64 = 30_000;
+pub(super) const RETENTION_MS: u64 = 24 * 3_600_000;
 const OUTCOMES: &str = "CREATE TABLE outcomes (id TEXT PRIMARY KEY, answer BYTEA)";
 const CLAIM: &str = "INSERT INTO outcomes (id) VALUES ($1) ON CONFLICT DO NOTHING";
 const COMPLETE: &str = "UPDATE outcomes SET answer = $2 WHERE id = $1";
@@ -31,9 +31,9 @@ const SCRIPTS: [&str; 2] = [
 /// The two scripts with which Convoke claims a key and stores an outcome, called by redis-rs.
 #[derive(Clone)]
 pub(super) struct OnRedis {
-    connection: MultiplexedConnection,
-    claim: Script,
-    complete: Script,
+    pub(super) connection: MultiplexedConnection,
+    pub(super) claim: Script,
+    pub(super) complete: Script,
 }
 
 impl OnRedis {

@@ -10,7 +10,7 @@ use crate::{BoxError, node_runtime::Flavor, peers, program::Program};
 pub(crate) enum Role {
     /// Answers requests.
     Respond,
-    /// Caller, as often as it is told.
+    /// Sends requests, as often as it is told.
     Request,
 }
 

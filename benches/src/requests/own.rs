@@ -1,6 +1,7 @@
 //! The contenders that are part of this program: Convoke, and what one would write with async-nats.
 
 mod async_nats;
+mod by_hand;
 mod convoke;
 
 use clap::Args;
@@ -19,6 +20,8 @@ pub(crate) enum Library {
     AsyncNats,
     /// An endpoint of `async_nats::service`, and `Client::request`.
     AsyncNatsService,
+    /// The steps of Convoke, by hand on async-nats.
+    ByHand,
 }
 
 impl Library {
@@ -28,6 +31,7 @@ impl Library {
             Self::ConvokeObserved => "convoke-observed",
             Self::AsyncNats => "async-nats",
             Self::AsyncNatsService => "async-nats-service",
+            Self::ByHand => "by-hand",
         }
     }
 }
@@ -62,6 +66,8 @@ pub(crate) fn run(part: Part) -> Result<(), BoxError> {
                 let _telemetry = config.start()?;
                 convoke::run(role, &nats).await
             }
+            (Library::ByHand, Role::Respond) => by_hand::respond(&nats).await,
+            (Library::ByHand, Role::Request) => by_hand::request(&nats).await,
             (Library::AsyncNats, Role::Respond) => async_nats::respond(&nats).await,
             (Library::AsyncNatsService, Role::Respond) => async_nats::serve(&nats).await,
             (Library::AsyncNats | Library::AsyncNatsService, Role::Request) => {
