@@ -1,9 +1,9 @@
 //! Group commit: the leader hands proposals to Raft in batches.
 //!
-//! A round of Raft costs each member a sync and several wake-ups, whether it carries one entry or a hundred. So proposals that
-//! arrive during a round wait, and share the next one. A proposal that finds no round under way does not wait.
+//! A round of Raft costs each member a sync and several wake-ups, whether it carries one entry or a hundred. So under load,
+//! proposals that arrive during a round wait, and share the next one. The proposals of a few callers do not wait.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use openraft::{
     errors::{ClientWriteError, Fatal, RaftError},
@@ -18,6 +18,8 @@ use super::{
     types::{AppliedProposal, Proposal, Types},
 };
 
+/// Batches wait only while so many callers wait for their answers. Fewer callers lose more by waiting than they save.
+const LINGER_CALLERS_MIN: usize = 48;
 /// The longest time that a batch waits for the one before it. On a slower disk or network several rounds are under way at once.
 const LINGER_MAX: Duration = Duration::from_millis(2);
 /// A batch of so many proposals is worth a round of its own, and does not wait.
@@ -29,6 +31,8 @@ const BATCH_MAX: usize = 1024;
 pub(crate) struct ProposalQueue {
     queue: mpsc::Sender<QueuedProposal>,
     raft: Raft,
+    /// Each caller holds a weak reference while it waits, so the weak count is their number.
+    callers: Arc<()>,
 }
 
 struct QueuedProposal {
@@ -40,8 +44,9 @@ impl ProposalQueue {
     /// Starts the task that submits the batches. It ends when the queue is dropped.
     pub(crate) fn start(raft: Raft, applied: watch::Receiver<u64>) -> Self {
         let (queue, queued) = mpsc::channel(BATCH_MAX);
-        tokio::spawn(submit_batches(raft.clone(), queued, applied));
-        Self { queue, raft }
+        let callers = Arc::new(());
+        tokio::spawn(submit_batches(raft.clone(), queued, applied, Arc::clone(&callers)));
+        Self { queue, raft, callers }
     }
 
     /// Queues a proposal, and waits until this node has applied it.
@@ -49,6 +54,7 @@ impl ProposalQueue {
         &self,
         proposal: Proposal,
     ) -> Result<AppliedProposal, RaftError<Types, ClientWriteError<Types>>> {
+        let _waiting = Arc::downgrade(&self.callers);
         let (responder, answer) = ProgressResponder::complete_only();
         drop(self.queue.send(QueuedProposal { proposal, responder }).await); // a closed queue drops the responder
         match answer.await {
@@ -67,6 +73,7 @@ async fn submit_batches(
     raft: Raft,
     mut queued: mpsc::Receiver<QueuedProposal>,
     mut applied: watch::Receiver<u64>,
+    callers: Arc<()>,
 ) {
     let mut batch = Vec::new();
     while !batch.is_empty() || queued.recv_many(&mut batch, BATCH_MAX).await > 0 {
@@ -76,12 +83,20 @@ async fn submit_batches(
                 return; // Raft has stopped; dropping the responders tells the callers
             }
         }
-        linger(&mut batch, &mut queued, &mut applied).await;
+        linger(&mut batch, &mut queued, &mut applied, Arc::weak_count(&callers)).await;
     }
 }
 
-/// Fills the next batch until it is large enough, an entry is applied, or [`LINGER_MAX`] has passed.
-async fn linger<T>(batch: &mut Vec<T>, queued: &mut mpsc::Receiver<T>, applied: &mut watch::Receiver<u64>) {
+/// Under load, fills the next batch until it is large enough, an entry is applied, or [`LINGER_MAX`] has passed.
+async fn linger<T>(
+    batch: &mut Vec<T>,
+    queued: &mut mpsc::Receiver<T>,
+    applied: &mut watch::Receiver<u64>,
+    callers: usize,
+) {
+    if callers < LINGER_CALLERS_MIN {
+        return;
+    }
     let filled = async {
         while batch.len() < BATCH_ENOUGH && queued.recv_many(batch, BATCH_MAX - batch.len()).await > 0 {}
     };
@@ -107,8 +122,17 @@ mod tests {
             apply.send_replace(1);
         }
         let (mut batch, begun) = (Vec::new(), Instant::now());
-        linger(&mut batch, &mut queued, &mut applied).await;
+        linger(&mut batch, &mut queued, &mut applied, LINGER_CALLERS_MIN).await;
         (batch.len(), begun.elapsed())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn few_callers_do_not_wait_for_a_round() {
+        let (_queue, mut queued) = mpsc::channel::<usize>(1);
+        let (_apply, mut applied) = watch::channel(0);
+        let begun = Instant::now();
+        linger(&mut Vec::new(), &mut queued, &mut applied, LINGER_CALLERS_MIN - 1).await;
+        assert_eq!(begun.elapsed(), Duration::ZERO);
     }
 
     #[tokio::test(start_paused = true)]
