@@ -39,7 +39,7 @@ pub struct Config {
     #[serde(with = "crate::duration")]
     pub backoff_max: Duration,
     /// The time for which one attempt of a `send` of an idempotent command waits before it is repeated under the same
-    /// key. Default: 3 s.
+    /// key. While the retry budget is empty, the attempt keeps waiting. Default: 3 s.
     #[serde(with = "crate::duration")]
     pub attempt_timeout: Duration,
     /// The time for which a request for the leader waits while there is none, as during an election. Never longer than
@@ -106,6 +106,7 @@ impl Config {
         check(self.outbox_max >= 1, "`outbox_max` is at least 1");
         check(self.outbox_sweep >= Duration::from_millis(10), "`outbox_sweep` is at least 10 ms");
         check(!self.request_timeout.is_zero(), "`request_timeout` is more than zero");
+        check(!self.attempt_timeout.is_zero(), "`attempt_timeout` is more than zero");
         check(!self.forward_timeout.is_zero(), "`forward_timeout` is more than zero");
         check(!self.handler_timeout.is_zero(), "`handler_timeout` is more than zero");
         problems

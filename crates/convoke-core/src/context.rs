@@ -155,7 +155,7 @@ impl Context {
     }
 
     /// Grows with each claim of the message: hand it to stores that refuse what comes behind a newer one.
-    /// `None` when nothing was claimed.
+    /// The fences of different messages have no order. `None` when nothing was claimed.
     pub fn fence(&self) -> Option<u64> {
         match self.fence.load(Ordering::Relaxed) {
             0 => None,

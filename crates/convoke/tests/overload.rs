@@ -10,6 +10,7 @@ use convoke::{
     App, Command, Config, Context, Node, Outcome, SendError, State, handler, in_process::InProcess,
 };
 use convoke_testing::eventually;
+use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{AcquireError, Semaphore};
 
@@ -108,4 +109,19 @@ async fn a_caller_who_prefers_its_own_node_goes_elsewhere_when_that_is_full() {
     assert_eq!(long.await.unwrap().unwrap(), "full");
     let own = caller.send(Note { long: false }).idempotency_key("own").local();
     assert_eq!(own.await.unwrap(), "full");
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_commands_are_waited_for_when_the_retry_budget_is_empty() {
+    const CALLERS: usize = 50; // more than the budget has repeats for
+    let desk = desk();
+    let node = App::new("overload").state(desk.clone()).discover().start().await.unwrap();
+    let mediator = node.mediator();
+    let calls = join_all((0..CALLERS).map(|_| mediator.send(Note { long: true }).into_future()));
+    let finish_late = async {
+        tokio::time::sleep(Config::default().attempt_timeout * 5 / 2).await;
+        desk.gate.add_permits(CALLERS);
+    };
+    let (replies, ()) = tokio::join!(calls, finish_late);
+    assert!(replies.iter().all(Result::is_ok), "{replies:?}");
 }

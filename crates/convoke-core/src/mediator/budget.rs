@@ -1,4 +1,9 @@
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::{
+    sync::atomic::{AtomicI64, Ordering},
+    time::Duration,
+};
+
+use tokio::time::sleep;
 
 /// The number of repeats that a node may send: a tenth of its requests and a small reserve, so that repeats never
 /// multiply an overload.
@@ -27,6 +32,17 @@ impl RetryBudget {
             self.0.fetch_add(REPEAT, Ordering::Relaxed);
         }
         enough
+    }
+
+    /// Checks the budget after each `interval`, until it can withdraw a repeat. So a slow attempt that cannot be
+    /// repeated is not given up.
+    pub(crate) async fn wait_for_repeat(&self, interval: Duration) {
+        loop {
+            sleep(interval).await;
+            if self.withdraw() {
+                return;
+            }
+        }
     }
 }
 

@@ -160,21 +160,30 @@ impl<'a, M: Message> Call<'a, M> {
         let mut unknown = None; // how an attempt ended that may have run
         loop {
             let mut message = message.clone();
-            let attempt = attempt_deadline::<M>(now + node.config.attempt_timeout, deadline);
+            let mut repeat_withdrawn = false;
             let left = deadline.saturating_duration_since(now);
             message.envelope.expiry = Some(crate::Expiry::after_at(left, node.clock.unix_ms(now)));
             let answered = match &own {
                 Some(server) => timeout_at(deadline, uncancelled(server.serve(arrived(message))))
                     .await
                     .unwrap_or(Response::Failed(DeliveryError::TimedOut)),
-                None => ask(mediator, message, attempt).await,
+                // The handling node may have died with the request, and an idempotent command may be sent again.
+                None if M::IDEMPOTENT && node.config.attempt_timeout < left => tokio::select! {
+                    biased;
+                    answered = ask(mediator, message, deadline) => answered,
+                    () = node.budget.wait_for_repeat(node.config.attempt_timeout) => {
+                        repeat_withdrawn = true;
+                        Response::Failed(DeliveryError::TimedOut)
+                    }
+                },
+                None => ask(mediator, message, deadline).await,
             };
             let (outcome, replayed) = outcome::<M>(answered, &node.config.limits);
             let Err(error) = &outcome else { return observed.end((outcome, replayed)) };
             now = Instant::now() + backoff.next_pause();
             let may_repeat = may_repeat::<M>(error, unknown.is_some(), repeats);
             let free = matches!(error, SendError::NotReady); // refused at a look: asking again multiplies no overload
-            if !may_repeat || now >= deadline || !(free || node.budget.withdraw()) {
+            if !may_repeat || now >= deadline || !(free || repeat_withdrawn || node.budget.withdraw()) {
                 return observed.end(match unknown {
                     // that the last attempt did not run says nothing of the one before it
                     Some(unknown) if error.executed() == Executed::No => (Err(unknown), false),
@@ -306,11 +315,6 @@ async fn ask(mediator: &Mediator, message: Outgoing, deadline: Instant) -> Respo
         Ok(answered) => answered,
         Err(error) => Response::Failed(error.into()),
     }
-}
-
-/// An idempotent command waits for one attempt only so long: its node may have died with the request.
-fn attempt_deadline<M: Message>(attempt: Instant, deadline: Instant) -> Instant {
-    if M::IDEMPOTENT { deadline.min(attempt) } else { deadline }
 }
 
 /// `unknown`: whether an earlier attempt may have run. Its outcome is asked for until the deadline.

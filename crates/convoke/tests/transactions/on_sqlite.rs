@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use convoke::{
     App, Context, Handled, Node, OrFault as _, Outcome, Rejection, handler,
     sql::{
@@ -5,10 +7,13 @@ use convoke::{
         sqlx::{self, Sqlite, SqlitePool, raw_sql, sqlite::SqliteConnectOptions},
     },
 };
-use convoke_testing::eventually;
+use convoke_testing::eventually_within;
 use futures_util::future::join_all;
 
 use crate::{Ends, Place, Placed, TABLES};
+
+/// A hundred commands queue for one writer, which syncs the disk some two hundred times.
+const BURST_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[handler]
 async fn place(cmd: Place, cx: &Context, mut tx: Tx<Sqlite>) -> Outcome<Place> {
@@ -48,14 +53,19 @@ async fn a_service_on_one_machine_keeps_its_rows_and_answers_over_a_restart() {
     let pool = SqlitePool::connect_with(options).await.unwrap();
     raw_sql(TABLES).execute(&pool).await.unwrap();
     let send = async |node: &Node, number: i64, ends: Ends| {
-        node.mediator().send(Place { number, ends }).idempotency_key(format!("k{number}")).await
+        node.mediator()
+            .send(Place { number, ends })
+            .timeout(BURST_TIMEOUT)
+            .idempotency_key(format!("k{number}"))
+            .await
     };
     let node = start(&pool).await;
     for placed in join_all((0..100).map(|at| send(&node, at / 2, Ends::Well))).await {
         placed.unwrap();
     }
     send(&node, 99, Ends::Refused).await.unwrap_err();
-    eventually("all events are handled", async || count(&pool, "shipped").await == 50).await;
+    eventually_within(BURST_TIMEOUT, "all events are handled", async || count(&pool, "shipped").await == 50)
+        .await;
     drop(node); // as a killed process: it says goodbye to nobody
     let node = start(&pool).await;
     assert_eq!(send(&node, 7, Ends::Well).await.unwrap(), 7, "the stored answer");
