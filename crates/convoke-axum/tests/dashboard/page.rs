@@ -125,7 +125,16 @@ fn crowd() -> Vec<NodeAnswer> {
 }
 
 const UPDATE_BYTES_MAX: u64 = 50_000;
-const UPDATE_SECONDS_MAX: f64 = 0.05;
+/// An update takes less time than the same browser needs to lay out a table with two rows for each node. A limit in
+/// seconds would test the machine.
+const REFERENCE_TABLE: &str = "
+    const table = document.body.appendChild(document.createElement('table'));
+    for (let number = 0; number < 400; number++) {
+        const row = table.insertRow();
+        for (let column = 0; column < 8; column++) row.insertCell().textContent = number * column;
+    }
+    table.getBoundingClientRect();
+    table.remove();";
 const UPDATES: u64 = 5;
 /// A second each, and much longer where the node is not optimised.
 const UPDATES_WITHIN: Duration = Duration::from_secs(60);
@@ -152,10 +161,13 @@ async fn an_update_of_two_hundred_nodes_is_small_and_shown_quickly() {
         if seen.len() as u64 >= UPDATES { Ok(seen) } else { Err(seen) }
     })
     .await;
-    let busy = (busy_seconds(&browser).await - before) / seen.len() as f64;
-    println!("an update: {seen:?} bytes, {busy:.3} s of the main thread");
+    let updated = busy_seconds(&browser).await;
+    let busy = (updated - before) / seen.len() as f64;
+    browser.run(REFERENCE_TABLE).await;
+    let reference = busy_seconds(&browser).await - updated;
+    println!("an update: {seen:?} bytes, {busy:.3} s of the main thread; the table: {reference:.3} s");
     assert!(seen.iter().all(|bytes| *bytes <= UPDATE_BYTES_MAX), "{seen:?}");
-    assert!(busy <= UPDATE_SECONDS_MAX, "{busy} s");
+    assert!(busy <= reference, "an update took {busy} s, and the table {reference} s");
 }
 
 /// The time for which the page's main thread has been busy.

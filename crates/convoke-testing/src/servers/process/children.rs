@@ -8,8 +8,10 @@ use super::wait_until;
 ///
 /// Without `/proc` it does nothing, and the children of a dead Postgres end by themselves.
 pub(super) fn signal(parent: u32, signal: Signal) {
-    let children = std::fs::read_to_string(format!("/proc/{parent}/task/{parent}/children"));
-    let children = children.unwrap_or_default();
+    // Each thread lists the children that it has started, and chromedriver starts its browser from another thread than the first.
+    let threads = std::fs::read_dir(format!("/proc/{parent}/task")).into_iter().flatten().flatten();
+    let children: String =
+        threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("children")).ok()).collect();
     let children = || children.split_whitespace().filter_map(|id| Pid::from_raw(id.parse().ok()?));
     for child in children() {
         // It can only fail when the child has ended.
