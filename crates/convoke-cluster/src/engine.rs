@@ -1,5 +1,6 @@
 //! Consensus: the only module that names openraft.
 
+mod batch;
 pub(crate) mod bootstrap;
 mod disk;
 pub(crate) mod forwarded;
@@ -12,6 +13,7 @@ pub(crate) mod node;
 pub(crate) mod node_file;
 pub(crate) mod node_log;
 pub(crate) mod raft;
+mod read_batch;
 pub(crate) mod recovery;
 mod request_ids;
 pub(crate) mod role;

@@ -7,6 +7,7 @@ mod leader;
 mod leadership;
 mod measure;
 mod membership;
+mod reads;
 mod ticks;
 
 use std::sync::{Arc, atomic::AtomicU64};
@@ -25,6 +26,7 @@ use super::{
     leader_contact::LeaderContact,
     node_file::ClusterPlace,
     raft::Raft,
+    read_batch::ReadQueue,
     request_ids::RequestIds,
     role::KnownLeader,
     rpc::{MemberRequest, MemberResponse, ReachMembers},
@@ -65,6 +67,7 @@ pub(crate) struct RaftNode {
     clock: Clock,
     origins: RequestIds,
     proposals: ProposalQueue,
+    reads: ReadQueue,
     leadership: tokio::sync::watch::Sender<Leadership>,
     heard: Arc<LeaderContact>,
     application: ForwardedHandler,
@@ -93,7 +96,7 @@ impl RaftNode {
             application,
         } = parts;
         let origins = RequestIds::new(client, *applied.borrow());
-        let proposals = ProposalQueue::start(raft.clone(), applied.clone());
+        let proposals = ProposalQueue::start(raft.clone());
         let (gate, leader_changes, changing) = (TenureGate::new(), AtomicU64::new(0), Mutex::new(()));
         Self {
             id,
@@ -106,6 +109,7 @@ impl RaftNode {
             clock,
             origins,
             proposals,
+            reads: ReadQueue::new(),
             leadership,
             heard,
             application,
@@ -185,19 +189,12 @@ impl ProposeCommands for RaftNode {
 
     fn barrier(&self, consistency: Consistency, deadline: Instant) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let lease = match consistency {
+            let index = match consistency {
                 Consistency::Eventual => return Ok(()),
-                Consistency::Lease => true,
-                Consistency::Linearizable => false,
+                Consistency::Lease => Box::pin(self.read_index(consistency, deadline)).await?,
+                Consistency::Linearizable => self.batched_read_index(deadline).await?,
             };
-            let read = self.at_leader(|| MemberRequest::ReadIndex { lease }, deadline).await;
-            // A read that was not answered did nothing.
-            match read.map_err(|error| {
-                if error.kind() == crate::ErrorKind::TimedOut { Error::no_quorum() } else { error }
-            })? {
-                MemberResponse::ReadIndex(index) => self.applied_to(index, deadline).await,
-                other => Err(unexpected(&other)),
-            }
+            self.applied_to(index, deadline).await
         })
     }
 

@@ -17,6 +17,7 @@ impl NodeBootstrap {
         tokio::select! {
             biased;
             () = node.tell_leadership() => Ok(()),
+            () = node.answer_read_batches() => Ok(()),
             () = node.tick() => Ok(()),
             () = self.found_late(node) => Ok(()),
             () = finish_changes(node) => Ok(()),
