@@ -9,13 +9,16 @@ use convoke_core::{
     BoxFuture,
     backend::store::{Claim, ClaimHolder, ClaimKey, Claimed, IdempotencyStore, StoreError, StoredOutcome},
 };
+use redis::{Cmd, RedisWrite, Value};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use uuid::Uuid;
 
 use crate::check::missing;
 use crate::keys::wake_up_number;
-use crate::reply::unexpected;
-use crate::script::{LuaScript, ScriptCall};
+use crate::pool::RedisOperation;
+use crate::recent_fences::{RETENTION_MIN, RecentFence};
+use crate::reply::{ReplyParts, unexpected};
+use crate::script::{LuaScript, ScriptCall, command_with_room};
 use crate::stores::Stores;
 use crate::waiters::RecordWaiter;
 
@@ -98,16 +101,65 @@ impl IdempotencyStore for Stores {
 }
 
 impl Stores {
+    /// Claims a new key with one `SET` when its slot has a recent fence, and every other key with the script.
     async fn claim_record(&self, key: &ClaimKey, claim: Claim) -> Result<Claimed, StoreError> {
+        let (began, mut stale_fence) = (Instant::now(), None);
+        if let Some(recent) = self.inner.recent_fences.get(self.inner.keys.slot_of_claim(key)) {
+            let set = self.set_nx_claim(key, claim, recent.fence);
+            match self.inner.link.one_attempt(RedisOperation::Command(&set)).await {
+                Ok(Value::Okay) if !recent.is_stale() => {
+                    return Ok(Claimed::Owned {
+                        fence: recent.fence,
+                        message_id: claim.message_id,
+                        attempt: 1,
+                    });
+                }
+                Ok(Value::Nil) => {} // the key has a record
+                // The record was written late, or may still be. The script also tells a stored outcome when a full Redis refuses `SET`.
+                _ => stale_fence = Some(recent.fence),
+            }
+        }
+        self.claim_by_script(key, claim, stale_fence, began).await
+    }
+
+    /// The command that writes the record of a first attempt unless the key has one. `lua/claim_record.lua` describes the text.
+    fn set_nx_claim(&self, key: &ClaimKey, claim: Claim, fence: u64) -> Cmd {
+        let Claim { owner, message_id, fingerprint, lease } = claim;
+        let (holder, abandoned_ms) =
+            (HolderText(ClaimHolder { owner, fence }), ms(self.inner.abandoned_retention));
+        let mut set = command_with_room();
+        set.arg("SET").arg(self.inner.keys.claim(key));
+        set.write_arg_fmt(format_args!(
+            "running {holder} 1 {fingerprint:032x} {message_id} {abandoned_ms} 0 "
+        ));
+        set.arg("NX").arg("PX").write_arg_fmt(ms(lease) + abandoned_ms);
+        set
+    }
+
+    /// Claims a key or finds out how it stands. A record that this owner wrote with `stale_fence` gets a new fence.
+    async fn claim_by_script(
+        &self,
+        key: &ClaimKey,
+        claim: Claim,
+        stale_fence: Option<u64>,
+        began: Instant,
+    ) -> Result<Claimed, StoreError> {
         let keys = &self.inner.keys;
         let call = CLAIM.call(&[&keys.claim(key), &keys.fence(key)]).text(claim.owner).text(claim.message_id);
         let call = call.text(format_args!("{:032x}", claim.fingerprint));
         let call = call.text(ms(claim.lease)).text(ms(self.inner.abandoned_retention));
-        let mut reply = self.run(call).await?;
+        let call = call.text(stale_fence.unwrap_or(0));
+        let mut reply =
+            ReplyParts::new(self.inner.link.repeated_since(began, RedisOperation::Script(&call)).await?);
         let state: String = reply.next()?;
         match &*state {
-            "owned" => {
+            "owned" | "owned before" => {
                 let fence = reply.next()?;
+                if state == "owned" {
+                    self.inner
+                        .recent_fences
+                        .set(keys.slot_of_claim(key), RecentFence { fence, requested_at: began });
+                }
                 let message_id: String = reply.next()?;
                 let message_id =
                     Uuid::try_parse(&message_id).map_err(|error| unexpected(error.to_string()))?;
@@ -139,7 +191,7 @@ impl Stores {
         }
         let state = if outcome.rejected { "rejected" } else { "replied" };
         let call = call.text(HolderText(holder)).text(state);
-        Ok(self.add_wake_up(call.bytes(&outcome.answer).text(ms(retention)), record))
+        Ok(self.add_wake_up(call.bytes(&outcome.answer).text(ms(retention.max(RETENTION_MIN))), record))
     }
 
     /// Adds the wake-up channel, and what to say there of the record.

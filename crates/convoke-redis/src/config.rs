@@ -50,7 +50,7 @@ pub struct Config {
     /// How often somebody who waits for an outcome looks himself, in case a wake-up got lost. Default: 250 ms.
     #[serde(deserialize_with = "duration::deserialize")]
     pub poll_interval: Duration,
-    /// How long a claim without an outcome is remembered after its lease. Default: 24 h.
+    /// How long a claim without an outcome is remembered after its lease. Less than 1 s counts as 1 s. Default: 24 h.
     #[serde(deserialize_with = "duration::deserialize")]
     pub abandoned_retention: Duration,
     /// The certificate authority the server's certificate is checked against, as a PEM file. Default: public ones.

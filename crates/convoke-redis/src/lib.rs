@@ -8,7 +8,7 @@
 //! # }
 //! ```
 //!
-//! Every operation is one Lua script on keys of one hash slot, so it is atomic on a single server and on a Redis
+//! Every change is one command or one Lua script on keys of one hash slot, so it is atomic on a single server and on a Redis
 //! Cluster. What Redis itself may lose, such as writes that were not replicated before a fail-over, is lost here too.
 
 mod check;
@@ -22,6 +22,7 @@ mod keys;
 mod outbox;
 mod outbox_admin;
 mod pool;
+mod recent_fences;
 mod reply;
 mod script;
 mod slot;

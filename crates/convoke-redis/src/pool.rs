@@ -86,7 +86,21 @@ impl WatchedConnection {
 
     /// Runs an operation that may run several times as well as once, until it is answered or the time is up.
     pub(crate) async fn repeated(&self, operation: RedisOperation<'_>) -> Result<Value, StoreError> {
-        let deadline = Instant::now() + self.command_timeout;
+        self.repeated_since(Instant::now(), operation).await
+    }
+
+    /// Makes one attempt of an operation, for a caller that has another way when it fails.
+    pub(crate) async fn one_attempt(&self, operation: RedisOperation<'_>) -> RedisResult<Value> {
+        self.attempt(operation, Instant::now() + self.attempt_timeout.min(self.command_timeout)).await
+    }
+
+    /// Repeats an operation until it is answered, or `command_timeout` has passed since `began`.
+    pub(crate) async fn repeated_since(
+        &self,
+        began: Instant,
+        operation: RedisOperation<'_>,
+    ) -> Result<Value, StoreError> {
+        let deadline = began + self.command_timeout;
         let mut backoff = BACKOFF;
         loop {
             let attempt_ends = deadline.min(Instant::now() + self.attempt_timeout);

@@ -5,7 +5,7 @@ use redis::{Arg, Cmd, RedisWrite};
 
 /// Room for the arguments of most calls; a longer call allocates again.
 const ARGS_CAPACITY: usize = 32;
-const BYTES_CAPACITY: usize = 1024;
+const BYTES_CAPACITY: usize = 768;
 
 /// A Lua script, called by its hash.
 ///
@@ -38,7 +38,7 @@ impl LuaScript {
 
     /// A call with these keys. Its arguments are added one after the other.
     pub(crate) fn call(&self, keys: &[&str]) -> ScriptCall<'_> {
-        let mut by_hash = Cmd::with_capacity(ARGS_CAPACITY, BYTES_CAPACITY);
+        let mut by_hash = command_with_room();
         by_hash.arg("EVALSHA").arg(&*self.hash).arg(keys.len()).arg(keys);
         ScriptCall { script: self, by_hash }
     }
@@ -72,6 +72,11 @@ impl ScriptCall<'_> {
         }
         cmd
     }
+}
+
+/// An empty command with room for the arguments of most calls.
+pub(crate) fn command_with_room() -> Cmd {
+    Cmd::with_capacity(ARGS_CAPACITY, BYTES_CAPACITY)
 }
 
 impl fmt::Debug for LuaScript {

@@ -17,6 +17,7 @@ use crate::connection::Connection;
 use crate::error::{Error, ErrorKind};
 use crate::keys::StoreKeys;
 use crate::pool::{RedisOperation, WatchedConnection};
+use crate::recent_fences::{RETENTION_MIN, RecentFences};
 use crate::reply::ReplyParts;
 use crate::script::ScriptCall;
 use crate::waiters::RecordWaiters;
@@ -30,6 +31,7 @@ pub struct Stores {
 pub(crate) struct RedisStoresInner {
     pub(crate) link: Arc<WatchedConnection>,
     pub(crate) keys: StoreKeys,
+    pub(crate) recent_fences: RecentFences,
     pub(crate) channel: String,
     pub(crate) waiters: Arc<RecordWaiters>,
     pub(crate) poll_interval: Duration,
@@ -74,11 +76,13 @@ impl Stores {
         let keys = StoreKeys::new(&config.key_prefix, config.partitions);
         let (channel, cluster) = (keys.channel(), config.is_cluster());
         let link = Arc::new(WatchedConnection::new(&config, channel.clone(), Arc::clone(&waiters))?);
-        let (poll_interval, abandoned_retention) = (config.poll_interval, config.abandoned_retention);
+        let (poll_interval, abandoned_retention) =
+            (config.poll_interval, config.abandoned_retention.max(RETENTION_MIN));
         let checked = AtomicBool::new(false);
         let inner = RedisStoresInner {
             link,
             keys,
+            recent_fences: RecentFences::new(config.partitions),
             channel,
             waiters,
             poll_interval,

@@ -1,7 +1,7 @@
 -- Claims a record, or tells how it stands.
 -- KEYS: the record, the fence counter of its slot
--- ARGV: owner, message id, fingerprint, lease in ms, ms for which an abandoned record is kept
-local message, attempt = ARGV[2], 0
+-- ARGV: owner, message id, fingerprint, lease in ms, ms for which an abandoned record is kept, a stale fence of this owner or 0
+local message, attempt, last_fence = ARGV[2], 0, 0
 local state, holder, request, abandoned_ms, _, answer = read_claim(KEYS[1])
 if state then
   local attempts, fingerprint, first = string.match(request, '(%S+) (%S+) (%S+)')
@@ -13,20 +13,26 @@ if state then
   end
   local owner, fence = string.match(holder, '(%S+) (%S+)')
   local remaining = redis.call('PTTL', KEYS[1]) - abandoned_ms
-  if owner == ARGV[1] then
+  if owner == ARGV[1] and fence == ARGV[6] then
+    attempts = attempts - 1 -- Nothing ran under the stale fence.
+  elseif owner == ARGV[1] then
     -- The answer to this owner's first call was lost. The lease counts from what it can see.
     if tonumber(ARGV[4]) > remaining then
       redis.call('PEXPIRE', KEYS[1], ARGV[4] + abandoned_ms)
     end
-    return { 'owned', tonumber(fence), first, tonumber(attempts) }
-  end
-  if owner ~= '-' and remaining > 0 then
+    return { 'owned before', tonumber(fence), first, tonumber(attempts) }
+  elseif owner ~= '-' and remaining > 0 then
     return { 'busy', remaining }
   end
-  message, attempt = first, tonumber(attempts)
+  message, attempt, last_fence = first, tonumber(attempts), tonumber(fence)
 end
 local fence = redis.call('INCR', KEYS[2])
+if fence <= last_fence then
+  -- The counter was lost, and a node wrote the record with a fence from before that.
+  fence = last_fence + 1
+  redis.call('SET', KEYS[2], string.format('%d', fence))
+end
 holder = string.format('%s %d', ARGV[1], fence)
 request = string.format('%d %s %s', attempt + 1, ARGV[3], message)
-write_claim(KEYS[1], 'running', holder, request, ARGV[5], 0, '', 'PX', ARGV[4] + ARGV[5])
+write_claim(KEYS[1], 'running', holder, request, ARGV[5], '0', '', 'PX', string.format('%d', ARGV[4] + ARGV[5]))
 return { 'owned', fence, message, attempt + 1 }

@@ -150,7 +150,7 @@ for row = 1, count do
 end
 local version = 0
 if kind == 'claim' then
-  write_claim(KEYS[1], ARGV[3], holder, request, abandoned_ms, 0, ARGV[4], 'PX', ARGV[5])
+  write_claim(KEYS[1], ARGV[3], holder, request, abandoned_ms, '0', ARGV[4], 'PX', ARGV[5])
 elseif kind == 'checkpoint' then
   local time = not found[1] and redis.call('TIME')
   version = tonumber(found[1] or time[1] * 1000000 + time[2]) + 1 -- none comes again, also when a record does

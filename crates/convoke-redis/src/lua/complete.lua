@@ -9,7 +9,7 @@ end
 if state ~= 'running' then
   return 1 -- The answer to this owner's first call was lost.
 end
-write_claim(KEYS[1], ARGV[2], holder, request, abandoned_ms, 0, ARGV[3], 'PX', ARGV[4])
+write_claim(KEYS[1], ARGV[2], holder, request, abandoned_ms, '0', ARGV[3], 'PX', ARGV[4])
 if waited == '1' then
   -- A user who may not publish loses promptness, not the outcome: those who wait also look themselves.
   redis.pcall('PUBLISH', ARGV[5], ARGV[6])

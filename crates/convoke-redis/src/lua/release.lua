@@ -6,7 +6,7 @@ local state, holder, request, abandoned_ms, waited = read_claim(KEYS[1])
 if state ~= 'running' or holder ~= ARGV[1] then
   return 0
 end
-write_claim(KEYS[1], state, '- 0', request, abandoned_ms, 0, '', 'PX', ARGV[2])
+write_claim(KEYS[1], state, '- ' .. string.match(holder, '%d+$'), request, abandoned_ms, '0', '', 'PX', ARGV[2])
 if waited == '1' then
   redis.pcall('PUBLISH', ARGV[3], ARGV[4])
 end

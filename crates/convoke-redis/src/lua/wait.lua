@@ -1,7 +1,7 @@
 -- Notes that somebody waits, and answers for how many ms the record is still held: 0 when there is nothing to wait for.
 -- KEYS: the record
 local state, holder, request, abandoned_ms, waited = read_claim(KEYS[1])
-if state ~= 'running' or holder == '- 0' then
+if state ~= 'running' or string.sub(holder, 1, 1) == '-' then
   return 0
 end
 local remaining = redis.call('PTTL', KEYS[1]) - abandoned_ms

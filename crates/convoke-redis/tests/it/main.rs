@@ -7,6 +7,7 @@ mod faults;
 mod limits;
 mod outbox;
 mod promises;
+mod recent_fences;
 mod secured;
 mod start;
 mod support;
