@@ -79,8 +79,10 @@ pub enum Durability {
 pub struct StorePools<D: Database> {
     /// The transactions of handlers.
     pub(crate) handlers: Pool<D>,
-    /// The transactions of the stores, and the single statements that store outcomes.
+    /// The transactions of the stores.
     pub(crate) transactions: Pool<D>,
+    /// The single statements that store outcomes.
+    pub(crate) outcomes: Pool<D>,
     /// Single statements: those that change nothing, and on Postgres those about claims and leases.
     pub(crate) statements: Pool<D>,
 }
@@ -199,8 +201,10 @@ mod postgres {
 
     use super::*;
 
-    /// The most connections for outcomes and checkpoints that no transaction of a handler stores.
+    /// The most connections for commits and checkpoints that no transaction of a handler stores.
     const TRANSACTION_CONNECTIONS: u32 = 8;
+    /// The most connections for outcomes that are stored with nothing else.
+    const OUTCOME_CONNECTIONS: u32 = 6;
     /// The most connections for claims and leases.
     const STATEMENT_CONNECTIONS: u32 = 8;
 
@@ -284,10 +288,11 @@ mod postgres {
             let connect =
                 |options: PgPoolOptions| options.connect_lazy_with((*pool.connect_options()).clone());
             let statements = connect(own(STATEMENT_CONNECTIONS));
+            let outcomes = connect(own(OUTCOME_CONNECTIONS));
             // A transaction that got no answer cannot close its connection.
             let transactions =
                 own(TRANSACTION_CONNECTIONS).after_release(|connection, _| Box::pin(can_write(connection)));
-            StorePools { handlers: pool.clone(), transactions: connect(transactions), statements }
+            StorePools { handlers: pool.clone(), transactions: connect(transactions), outcomes, statements }
         }
 
         fn examine(connection: &mut PgConnection) -> BoxFuture<'_, Result<Vec<Finding>, sqlx::Error>> {
@@ -352,7 +357,12 @@ mod sqlite {
                 .max_connections(1)
                 .acquire_timeout(ACQUIRE_TIMEOUT)
                 .connect_lazy_with(options);
-            StorePools { handlers: writing.clone(), transactions: writing, statements: pool.clone() }
+            StorePools {
+                handlers: writing.clone(),
+                transactions: writing.clone(),
+                outcomes: writing,
+                statements: pool.clone(),
+            }
         }
 
         fn examine(connection: &mut SqliteConnection) -> BoxFuture<'_, Result<Vec<Finding>, sqlx::Error>> {

@@ -80,7 +80,7 @@ impl<D: SqlDatabase> Stores<D> {
     /// The stores in the database of this pool. Succeeds also while the database is away; the node's health says when it
     /// is back.
     ///
-    /// On Postgres the stores open up to 16 connections of their own, so that handlers which hold all of yours do not hold them up.
+    /// On Postgres the stores open up to 22 connections of their own, so that handlers which hold all of yours do not hold them up.
     ///
     /// # Errors
     /// When the tables are missing or of another version, and when the database refuses us for good.
@@ -132,7 +132,8 @@ impl<D: SqlDatabase> Stores<D> {
         self.write_with(Durability::Async, statement, values).await
     }
 
-    /// Runs one statement that stores an outcome. It waits for the disk, so it takes none of the connections that renew leases.
+    /// Runs one statement that stores an outcome. Outcomes have their own connections: they wait for the disk, and must
+    /// neither hold up the renewal of leases nor queue behind new claims.
     pub(crate) async fn write_outcome(
         &self,
         statement: &'static Statement,
@@ -142,7 +143,7 @@ impl<D: SqlDatabase> Stores<D> {
             // SQLite sets durability per transaction, so the statement needs one.
             return self.write_with(Durability::Synced, statement, values).await;
         }
-        answer(&self.inner.pools.transactions, statement.text(&D::DIALECT), values).await.map_err(store_error)
+        answer(&self.inner.pools.outcomes, statement.text(&D::DIALECT), values).await.map_err(store_error)
     }
 
     /// Runs one statement in a transaction of its own.

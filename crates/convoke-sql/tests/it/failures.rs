@@ -1,12 +1,15 @@
 //! What a database, its neighbours and its failures do to the stores of a node.
 use std::time::Duration;
 
-use convoke_core::backend::store::{Claim, ClaimKey, Claimed, IdempotencyStore, StoreError};
+use convoke_core::backend::store::{
+    Claim, ClaimHolder, ClaimKey, Claimed, IdempotencyStore, StoreError, StoredOutcome,
+};
 use convoke_sql::{
     Stores,
     sqlx::{self, Executor as _, PgPool, Postgres, postgres::PgPoolOptions, raw_sql},
 };
 use convoke_testing::{eventually, servers::PostgresServer};
+use futures_util::future::select_all;
 use tokio::time::timeout;
 use uuid::Uuid;
 
@@ -108,4 +111,31 @@ async fn connections_to_a_server_that_only_reads_are_given_up() {
     claim(&stores, "k", LONG).await.expect_err("it may not write");
     set("off").await;
     eventually("claims are taken", || fence(&stores, "k", LONG)).await;
+}
+
+#[tokio::test]
+async fn an_outcome_is_stored_while_claims_hold_all_their_connections() {
+    let test = "an_outcome_is_stored_while_claims_hold_all_their_connections";
+    let Some(server) = PostgresServer::start_or_skip(test).await else { return };
+    let pool = PgPool::connect(&server.url()).await.expect("it answers");
+    let stores = stores(&pool).await;
+    let (key, owner) = (ClaimKey { scope: "failures".into(), key: "running".into() }, Uuid::now_v7());
+    let claimed = stores.claim(&key, Claim { owner, message_id: owner, fingerprint: 1, lease: LONG }).await;
+    let Ok(Claimed::Owned { fence: running, .. }) = claimed else { panic!("the key is free: {claimed:?}") };
+
+    // Each claim of a key whose row is locked keeps its connection.
+    fence(&stores, "stalled", LONG).await.expect("it is free");
+    let mut lock = pool.begin().await.expect("it answers");
+    lock.execute("SELECT 1 FROM convoke_claims WHERE key = 'stalled' FOR UPDATE").await.expect("the lock");
+    let stalled = (0..30).map(|_| Box::pin(claim(&stores, "stalled", LONG)));
+    let run = async {
+        let holder = ClaimHolder { owner, fence: running };
+        let outcome = StoredOutcome { rejected: false, answer: "done".into() };
+        assert!(stores.complete(&key, holder, outcome, LONG).await.expect("a connection is left"));
+    };
+    tokio::select! {
+        biased;
+        (claimed, ..) = select_all(stalled) => panic!("the run waited for a stalled claim: {claimed:?}"),
+        () = run => {}
+    }
 }
