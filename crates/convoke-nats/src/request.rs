@@ -3,9 +3,13 @@
 mod batch;
 mod pending;
 
-use std::sync::Arc;
+use std::{
+    hash::{BuildHasher, RandomState},
+    sync::Arc,
+};
 
 use async_nats::{HeaderMap, Message, StatusCode, Subject, Subscriber};
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use convoke_core::backend::transport::{Envelope, TransportError, TransportErrorKind};
 use futures_util::StreamExt;
@@ -37,7 +41,7 @@ pub(crate) struct RequestInbox {
 
 impl RequestInbox {
     pub(crate) async fn open(link: Arc<ServerConnection>) -> Result<Self, Error> {
-        let prefix = format!("{}.", link.client().new_inbox());
+        let prefix = reply_prefix(&link.client().new_inbox());
         let subscriber = link.client().subscribe(format!("{prefix}*")).await.map_err(Error::unavailable)?;
         let calls = Arc::new(PendingCalls::default());
         let tasks = [
@@ -98,6 +102,14 @@ impl RequestInbox {
     pub(crate) fn waiting(&self) -> usize {
         self.calls.waiting()
     }
+}
+
+/// Replaces the id of an inbox by a shorter one, and adds the dot before a call's token. The server copies, hashes and matches each
+/// byte of a reply subject several times.
+fn reply_prefix(inbox: &str) -> String {
+    let configured = inbox.rsplit_once('.').map_or(inbox, |(configured, _id)| configured);
+    let random = RandomState::new().hash_one(inbox);
+    format!("{configured}.{}.", URL_SAFE_NO_PAD.encode(random.to_be_bytes()))
 }
 
 async fn outcome(

@@ -3,7 +3,7 @@
 //! # Where
 //! Three buckets per namespace, which `nats kv` can show: `<NAMESPACE>_CLAIMS`, `<NAMESPACE>_INBOX` and, where handlers wait for events,
 //! `<NAMESPACE>_AWAITED`. Whoever comes first declares them; one that differs is never changed. A claim is at `<scope>.<key in base64url>`, with `/` for
-//! each `:` of the scope.
+//! each `:` of the scope. A key that is a UUID in lower case with hyphens is written as `=` and its 16 bytes in base64url.
 //!
 //! # Why one completed run holds
 //! Each change of a record is one publish that the server stores only if the revision it was decided on is still the

@@ -2,11 +2,14 @@
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use convoke_core::backend::store::{ClaimKey, StoreError};
+use uuid::Uuid;
 
 /// Longest name. The server reads a subject and what comes with it into 4096 bytes.
 const NAME_BYTES_MAX: usize = 2048;
 /// Longest idempotency key.
 const KEY_BYTES_MAX: usize = 255;
+/// Stands before a key that is written as the bytes of a UUID. No other encoded key has this character.
+const UUID_MARK: char = '=';
 
 /// The name of a claim. No two claims share a name: the key has no dot once it is encoded, so the last dot ends the
 /// scope.
@@ -16,8 +19,20 @@ pub(super) fn claim(key: &ClaimKey) -> Result<String, StoreError> {
     }
     let mut name = escaped(&key.scope, 2 * key.key.len())?;
     name.push('.');
-    URL_SAFE_NO_PAD.encode_string(&key.key, &mut name);
+    match canonical_uuid(&key.key) {
+        // Most keys are ids of messages. The server hashes, stores and indexes each byte of a name, so they get a short one.
+        Some(uuid) => {
+            name.push(UUID_MARK);
+            URL_SAFE_NO_PAD.encode_string(uuid, &mut name);
+        }
+        None => URL_SAFE_NO_PAD.encode_string(&key.key, &mut name),
+    }
     checked(name)
+}
+
+/// Reads a UUID in lower case with hyphens. Other spellings of it are other keys.
+fn canonical_uuid(key: &str) -> Option<Uuid> {
+    Uuid::try_parse(key).ok().filter(|uuid| uuid.hyphenated().encode_lower(&mut Uuid::encode_buffer()) == key)
 }
 
 /// The name of a checkpoint.
@@ -83,6 +98,15 @@ mod tests {
                 assert!(seen.insert(name), "{scope} {key}");
             }
         }
+    }
+
+    #[test]
+    fn a_uuid_has_a_short_name_and_its_other_spellings_are_other_keys() {
+        let uuid = "ffffffff-0000-0000-0000-000000000000";
+        assert_eq!(name("s", uuid), "s.=_____wAAAAAAAAAAAAAAAA");
+        assert_ne!(name("s", uuid), name("s", &uuid.to_uppercase()));
+        assert_ne!(name("s", uuid), name("s", &uuid.replace('-', "")));
+        assert_ne!(name("s", "61616161-6161-6161-6161-616161616161"), name("s", &"a".repeat(16)));
     }
 
     #[test]
