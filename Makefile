@@ -80,5 +80,5 @@ bench-quick: ## Measure beside raw clients, in a few minutes
 
 bench: ## Measure everything beside all peers, and write benches/results
 	scripts/get-servers.sh nats redis postgres
-	scripts/get-peers.sh
+	scripts/get-peers.sh & cargo build --release --locked -p convoke-benches && wait $$!
 	cargo run --release --locked -p convoke-benches -- all --rounds 3 --goal-rounds 15 --seconds 0.4

@@ -28,7 +28,9 @@ use peers::Etcd;
 const NODES: usize = 3;
 /// Bytes of each value.
 const VALUE_BYTES: usize = 256;
-const CALLERS: [usize; 2] = [1, 100];
+const CALLERS: [usize; 3] = [1, 8, GOAL_CALLERS];
+/// The number of callers that the goals are about.
+const GOAL_CALLERS: usize = 100;
 /// How long the nodes may take to find a leader.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 const WARM_UP: Duration = Duration::from_millis(200);
@@ -74,7 +76,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
                     d_engine.borrow_mut().measure(operation, callers, time)
                 }));
             }
-            let plan = if callers == 1 { *plan } else { plan.with_goal_rounds() };
+            let plan = if callers == GOAL_CALLERS { plan.with_goal_rounds() } else { *plan };
             let figures = rounds::run(&plan, sides)?;
             report.table(
                 &format!("{words} a replicated store, {callers} at a time"),
@@ -82,8 +84,11 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
                 &figures,
             );
             if etcd.is_some() {
-                let goals =
-                    if callers == 1 { [Goal::None; 2] } else { [goal, HTTP_RATIO_MIN].map(Goal::AtLeast) };
+                let goals = if callers == GOAL_CALLERS {
+                    [goal, HTTP_RATIO_MIN].map(Goal::AtLeast)
+                } else {
+                    [Goal::None; 2]
+                };
                 report.ratio(&figures[0], &figures[3], goals[0]);
                 report.ratio(&figures[1], &figures[3], goals[1]);
                 report.ratio(&figures[1], &figures[2], Goal::None);

@@ -41,7 +41,6 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
     let raw_nats = place.run(raw::OnNats::connect(nats.url()))?;
     let raw_postgres = place.run(raw::OnPostgres::connect(postgres.url()))?;
     let raw_sqlite = place.run(raw::OnSqlite::open(file("raw.db")))?;
-    let redis_by_hand = place.run(ByHand::on_redis(redis.url()))?;
     let nats_by_hand = place.run(ByHand::on_nats(nats.url()))?;
     let beside = |index: usize| {
         let (store, node) = &ours[index];
@@ -50,8 +49,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
     // Each beside its counterpart, so that both have the machine as it is then.
     let sides = vec![
         beside(0),
-        Side::new("the same scripts, Redis", |time| measure(&place, &raw_redis, time)),
-        Side::new("the same steps by hand, Redis", |time| measure(&place, &redis_by_hand, time)),
+        Side::new("the two scripts, Redis", |time| measure(&place, &raw_redis, time)),
         beside(1),
         Side::new("create and update, NATS", |time| measure(&place, &raw_nats, time)),
         Side::new("the same steps by hand, NATS", |time| measure(&place, &nats_by_hand, time)),

@@ -117,7 +117,8 @@ fn measure(
     Ok(Sample::new(p50_us / 1e3).cpu_us(cpu_us).latency(Latency { p50_us, p99_us }))
 }
 
-async fn start(app: App, nats: String, redis: String) -> Result<Node, BoxError> {
+async fn start(mut app: App, nats: String, redis: String) -> Result<Node, BoxError> {
+    app.config_mut().queue_max = IN_FLIGHT_MAX; // a machine that falls behind gets a bad figure, and no error
     let (transport, stores) = (nats::Transport::connect(nats).await?, redis::Stores::connect(redis).await?);
     let node = app.transport(transport).stores(stores).start().await?;
     node.ready(Duration::from_secs(10)).await?;

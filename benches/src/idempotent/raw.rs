@@ -18,8 +18,8 @@ pub(super) const RETENTION_MS: u64 = 24 * 3_600_000;
 const OUTCOMES: &str = "CREATE TABLE outcomes (id TEXT PRIMARY KEY, answer BYTEA)";
 const CLAIM: &str = "INSERT INTO outcomes (id) VALUES ($1) ON CONFLICT DO NOTHING";
 const COMPLETE: &str = "UPDATE outcomes SET answer = $2 WHERE id = $1";
-/// As many as Convoke has for its claims.
-const CONNECTIONS: u32 = 8;
+/// As many as Convoke has for its claims and outcomes.
+const CONNECTIONS: u32 = 14;
 
 /// What both scripts have behind their first line, and the two.
 const RECORD: &str = include_str!("../../../crates/convoke-redis/src/lua/claim_record.lua");
@@ -28,12 +28,13 @@ const SCRIPTS: [&str; 2] = [
     include_str!("../../../crates/convoke-redis/src/lua/complete.lua"),
 ];
 
-/// The two scripts with which Convoke claims a key and stores an outcome, called by redis-rs.
+/// The two scripts with which Convoke claims a key and stores an outcome, called by redis-rs. Under load Convoke claims most new
+/// keys without the first one.
 #[derive(Clone)]
 pub(super) struct OnRedis {
-    pub(super) connection: MultiplexedConnection,
-    pub(super) claim: Script,
-    pub(super) complete: Script,
+    connection: MultiplexedConnection,
+    claim: Script,
+    complete: Script,
 }
 
 impl OnRedis {
