@@ -21,7 +21,7 @@ use crate::{
     BoxError, Plan,
     program::Program,
     report::{Goal, Report, Unit},
-    rounds::{self, Sample, Side},
+    rounds::{self, Figures, Sample, Side},
 };
 use peers::Etcd;
 
@@ -49,7 +49,6 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
         command.args(["--id", &place.id.to_string()]).arg("--folder").arg(place.folder);
         Ok(command)
     })?);
-    let d_engine = peers::d_engine()?.map(RefCell::new);
     let etcd = Etcd::start()?.map(RefCell::new);
     let mut no_store = Program::start(Command::new(env::current_exe()?).arg("no-store"))?;
     let no_store_at = no_store.ask("where", Duration::ZERO)?;
@@ -71,13 +70,9 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
                     etcd.borrow_mut().measure(operation, callers, time)
                 }));
             }
-            if let Some(d_engine) = &d_engine {
-                sides.push(Side::peer("d-engine 0.2.4 in the leader's process, not synced", move |time| {
-                    d_engine.borrow_mut().measure(operation, callers, time)
-                }));
-            }
-            let plan = if callers == GOAL_CALLERS { plan.with_goal_rounds() } else { *plan };
-            let figures = rounds::run(&plan, sides)?;
+            let table_plan = if callers == GOAL_CALLERS { plan.with_goal_rounds() } else { *plan };
+            let mut figures = rounds::run(&table_plan, sides)?;
+            figures.extend(measure_d_engine(plan, operation, callers)?);
             report.table(
                 &format!("{words} a replicated store, {callers} at a time"),
                 unit(callers),
@@ -96,6 +91,19 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
         }
     }
     Ok(())
+}
+
+/// Measures d-engine apart from the others, and stops it. Its followers go on applying writes long after they were answered, which
+/// took two fifths of the machine from whoever was measured next.
+fn measure_d_engine(plan: &Plan, operation: &str, callers: usize) -> Result<Vec<Figures>, BoxError> {
+    let Some(mut nodes) = peers::d_engine()? else { return Ok(Vec::new()) };
+    let side = Side::peer("d-engine 0.2.4 in the leader's process, not synced", |time| {
+        if operation == "get" {
+            nodes.measure("put", 1, WARM_UP)?; // so that its store is not empty
+        }
+        nodes.measure(operation, callers, time)
+    });
+    rounds::run(plan, vec![side])
 }
 
 fn unit(callers: usize) -> Unit {
