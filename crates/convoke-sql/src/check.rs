@@ -26,7 +26,7 @@ impl<D: SqlDatabase> Stores<D> {
 
 pub(crate) async fn examine<D: SqlDatabase>(pool: &Pool<D>) -> Result<Vec<Finding>, Error> {
     let asked = within::<D, _>(async {
-        let mut call = DatabaseCall::begin(pool).await?;
+        let mut call = DatabaseCall::acquire(pool).await?;
         let mut findings = D::examine(&mut call.connection).await?;
         findings.push(judge_tables(D::LABEL, stored_version::<D>(&mut call.connection).await?));
         call.has_answered = true;

@@ -12,6 +12,7 @@ use crate::{
     commit::StoredRecord,
     database::{Durability, SqlDatabase, SqlValue, StoredRow, fetch},
     error::store_error,
+    group_commit::BatchedOutcome,
     statement::Statement,
 };
 
@@ -113,7 +114,10 @@ impl<D: SqlDatabase> IdempotencyStore for Stores<D> {
     ) -> BoxFuture<'a, Result<bool, StoreError>> {
         Box::pin(async move {
             check_size(&outcome)?;
-            // The outcome is all that is written, so it saves the round trips of a transaction.
+            let batched = BatchedOutcome { key: key.clone(), holder, outcome: outcome.clone(), retention };
+            if self.inner.outcome_queue.try_store(batched).await {
+                return Ok(true);
+            }
             let values = completion(key, &holder, &outcome, retention);
             if !self.write_outcome(&COMPLETE, &values).await?.is_empty() {
                 return Ok(true);
@@ -242,12 +246,11 @@ pub(crate) fn check_size(outcome: &StoredOutcome) -> Result<(), StoreError> {
 
 /// A claim and its holder, as statements name them.
 fn held_claim<'a>(key: &'a ClaimKey, holder: &'a ClaimHolder) -> [SqlValue<'a>; 4] {
-    let fence = i64::try_from(holder.fence).unwrap_or(-1); // no claim has it
     [
         SqlValue::Text(&key.scope),
         SqlValue::Text(&key.key),
         SqlValue::Bytes(holder.owner.as_bytes()),
-        SqlValue::Number(fence),
+        SqlValue::Number(stored_fence(holder)),
     ]
 }
 
@@ -259,8 +262,18 @@ fn completion<'a>(
     retention: Duration,
 ) -> [SqlValue<'a>; 7] {
     let [scope, key, owner, fence] = held_claim(key, holder);
-    let state = SqlValue::Number(if outcome.rejected { REJECTED } else { REPLIED });
+    let state = SqlValue::Number(final_state(outcome));
     [scope, key, owner, fence, state, SqlValue::Bytes(&outcome.answer), SqlValue::millis(retention)]
+}
+
+/// The fence of a holder, as the table has it.
+pub(crate) fn stored_fence(holder: &ClaimHolder) -> i64 {
+    i64::try_from(holder.fence).unwrap_or(-1) // no claim has it
+}
+
+/// The state in which an outcome leaves its claim.
+pub(crate) fn final_state(outcome: &StoredOutcome) -> i64 {
+    if outcome.rejected { REJECTED } else { REPLIED }
 }
 
 fn attempts(count: u64) -> u32 {

@@ -1,11 +1,14 @@
-//! What the stores need of a database, and how Postgres and SQLite do it.
+//! What the stores need of a database.
 use std::time::Duration;
 
 use convoke_core::{BoxFuture, backend::store::StoreError, health::Finding};
 use sqlx::{Database, Pool, Row, Transaction, TypeInfo, ValueRef};
 use uuid::Uuid;
 
-use crate::statement::{Dialect, Statement};
+use crate::{
+    group_commit::BatchedOutcome,
+    statement::{Dialect, Statement},
+};
 
 /// The longest time that handlers queue for SQLite's only writer, and the stores for a connection of their own.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -48,6 +51,12 @@ pub trait SqlDatabase: Database + Sized {
         durability: Durability,
         idle_max: Duration,
     ) -> BoxFuture<'_, Result<Transaction<'static, Self>, sqlx::Error>>;
+    /// Stores outcomes in one transaction, and returns the indexes of those that it stored.
+    #[doc(hidden)]
+    fn store_outcomes<'a>(
+        pool: &'a Pool<Self>,
+        outcomes: &'a [BatchedOutcome],
+    ) -> BoxFuture<'a, Result<Vec<usize>, sqlx::Error>>;
     /// Runs one statement and returns its rows.
     #[doc(hidden)]
     fn fetch<'a>(
@@ -81,7 +90,7 @@ pub struct StorePools<D: Database> {
     pub(crate) handlers: Pool<D>,
     /// The transactions of the stores.
     pub(crate) transactions: Pool<D>,
-    /// The single statements that store outcomes.
+    /// Outcomes that are stored without messages.
     pub(crate) outcomes: Pool<D>,
     /// Single statements: those that change nothing, and on Postgres those about claims and leases.
     pub(crate) statements: Pool<D>,
@@ -101,12 +110,17 @@ pub enum SqlValue<'a> {
 
 impl SqlValue<'_> {
     pub(crate) fn millis(time: Duration) -> Self {
-        Self::Number(i64::try_from(time.as_millis()).unwrap_or(i64::MAX / 4))
+        Self::Number(millis(time))
     }
 
     pub(crate) fn count(count: usize) -> Self {
         Self::Number(i64::try_from(count).unwrap_or(i64::MAX))
     }
+}
+
+/// A time in milliseconds, as columns hold it.
+fn millis(time: Duration) -> i64 {
+    i64::try_from(time.as_millis()).unwrap_or(i64::MAX / 4)
 }
 
 /// A row that a statement returned. Each statement knows the types of its columns.
@@ -194,195 +208,8 @@ where
     Ok(stored)
 }
 
+// These use `fetching!`, so they are declared after it.
 #[cfg(feature = "postgres")]
-mod postgres {
-    use sqlx::{AssertSqlSafe, PgConnection, Postgres, postgres::PgPoolOptions, query_scalar};
-    use tokio::time::timeout;
-
-    use super::*;
-
-    /// The most connections for commits and checkpoints that no transaction of a handler stores.
-    const TRANSACTION_CONNECTIONS: u32 = 8;
-    /// The most connections for outcomes that are stored with nothing else.
-    const OUTCOME_CONNECTIONS: u32 = 6;
-    /// The most connections for claims and leases.
-    const STATEMENT_CONNECTIONS: u32 = 8;
-
-    /// A connection that was idle for so long is asked whether it still works before it is used.
-    const TRUSTED_IDLE: Duration = Duration::from_secs(1);
-    /// The longest time that a connection may take to show that it works.
-    const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
-
-    /// Checks a connection. One that is open and carries nothing would else keep its place in the pool for as long as the
-    /// system believes in it, which is a quarter of an hour; and one to a replica for as long as it is used.
-    async fn can_write(connection: &mut PgConnection) -> Result<bool, sqlx::Error> {
-        let can_write = "SELECT current_setting('transaction_read_only') = 'off'";
-        let can_write = query_scalar::<_, bool>(can_write).fetch_one(connection);
-        timeout(CHECK_TIMEOUT, can_write).await.map_err(|_| sqlx::Error::PoolTimedOut)?
-    }
-
-    /// The oldest version that the statements are written for.
-    const VERSION_MIN: i32 = 14;
-
-    fn judge(
-        (version, number, read_only, fsync, synchronous_commit): &(String, i32, String, String, String),
-    ) -> Vec<Finding> {
-        let mut findings = Vec::new();
-        let about = Postgres::LABEL;
-        findings.push(if number / 10_000 < VERSION_MIN {
-            Finding::error(about, format!("version {version}"))
-                .expected(format!("{VERSION_MIN} or newer"))
-                .remedy("update the server")
-        } else {
-            Finding::fine(about, format!("version {version}"))
-        });
-        if read_only == "on" {
-            findings.push(
-                Finding::warning(about, "the server takes no writes")
-                    .expected("a primary")
-                    .remedy("let the URL lead to the primary: until then nodes are not ready"),
-            );
-        }
-        for (setting, value) in [("fsync", fsync), ("synchronous_commit", synchronous_commit)] {
-            if value == "off" {
-                findings.push(
-                    Finding::warning(about, format!("{setting} is off")).expected("on").remedy(
-                        "a crash of the server loses the last outcomes, and their commands run again",
-                    ),
-                );
-            }
-        }
-        findings
-    }
-
-    impl SqlDatabase for Postgres {
-        const DIALECT: Dialect = Dialect {
-            index: 0,
-            now: "(date_part('epoch', clock_timestamp()) * 1000)::bigint",
-            bytes: "BYTEA",
-            numbers: "SELECT value::bigint FROM json_array_elements_text($3::json)",
-            schema_lock: "SELECT pg_advisory_xact_lock(7306934801);",
-            unsynced: Some([
-                "WITH unsynced AS MATERIALIZED (SELECT set_config('synchronous_commit', 'off', true)) ",
-                ", (SELECT count(*) FROM unsynced)",
-            ]),
-        };
-        const LABEL: &'static str = "postgres";
-        /// Shorter than a caller's attempt, so that it learns why.
-        const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-        const ONE_WRITER: bool = false;
-        const SHARED: bool = true;
-        const WRITES_IN_WITH: bool = true;
-
-        fn pools(pool: &Pool<Self>) -> StorePools<Self> {
-            // As the application's own, with what it does to each new connection.
-            let own = |connections_max| {
-                let options = pool.options().clone().max_connections(connections_max).min_connections(0);
-                let options = options.acquire_timeout(ACQUIRE_TIMEOUT).test_before_acquire(false);
-                options.before_acquire(|connection, metadata| {
-                    Box::pin(
-                        async move { Ok(metadata.idle_for < TRUSTED_IDLE || can_write(connection).await?) },
-                    )
-                })
-            };
-            let connect =
-                |options: PgPoolOptions| options.connect_lazy_with((*pool.connect_options()).clone());
-            let statements = connect(own(STATEMENT_CONNECTIONS));
-            let outcomes = connect(own(OUTCOME_CONNECTIONS));
-            // A transaction that got no answer cannot close its connection.
-            let transactions =
-                own(TRANSACTION_CONNECTIONS).after_release(|connection, _| Box::pin(can_write(connection)));
-            StorePools { handlers: pool.clone(), transactions: connect(transactions), outcomes, statements }
-        }
-
-        fn examine(connection: &mut PgConnection) -> BoxFuture<'_, Result<Vec<Finding>, sqlx::Error>> {
-            Box::pin(async {
-                let settings = sqlx::query_as(
-                    "SELECT current_setting('server_version'), current_setting('server_version_num')::int,
-                        current_setting('transaction_read_only'), current_setting('fsync'),
-                        current_setting('synchronous_commit')",
-                );
-                settings.fetch_one(connection).await.map(|settings| judge(&settings))
-            })
-        }
-
-        /// The settings end with the transaction, so that nobody else gets them from a pool of connections in between.
-        fn begin(
-            pool: &Pool<Self>,
-            durability: Durability,
-            idle_max: Duration,
-        ) -> BoxFuture<'_, Result<Transaction<'static, Self>, sqlx::Error>> {
-            let idle =
-                format!("BEGIN; SET LOCAL idle_in_transaction_session_timeout = {}", idle_max.as_millis());
-            Box::pin(pool.begin_with(AssertSqlSafe(match durability {
-                Durability::Synced => idle,
-                Durability::Async => idle + "; SET LOCAL synchronous_commit = off",
-            })))
-        }
-
-        fetching!();
-    }
-}
-
+mod postgres;
 #[cfg(feature = "sqlite")]
-mod sqlite {
-    use sqlx::{
-        Sqlite, SqliteConnection, query_scalar,
-        sqlite::{SqliteJournalMode, SqlitePoolOptions},
-    };
-
-    use super::*;
-
-    impl SqlDatabase for Sqlite {
-        const DIALECT: Dialect = Dialect {
-            index: 1,
-            now: "CAST(unixepoch('subsec') * 1000 AS INTEGER)",
-            bytes: "BLOB",
-            numbers: "SELECT value FROM json_each($3)",
-            schema_lock: "",
-            unsynced: None,
-        };
-        const LABEL: &'static str = "sqlite";
-        /// Who waits here is in a queue that moves on: no server is away.
-        const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-        const ONE_WRITER: bool = true;
-        const SHARED: bool = false;
-        const WRITES_IN_WITH: bool = false;
-
-        /// One connection writes: SQLite has one writer at a time, and a queue here is fairer than its own waiting.
-        fn pools(pool: &Pool<Self>) -> StorePools<Self> {
-            let options = (*pool.connect_options()).clone();
-            let options = options.journal_mode(SqliteJournalMode::Wal);
-            let writing = SqlitePoolOptions::new()
-                .max_connections(1)
-                .acquire_timeout(ACQUIRE_TIMEOUT)
-                .connect_lazy_with(options);
-            StorePools {
-                handlers: writing.clone(),
-                transactions: writing.clone(),
-                outcomes: writing,
-                statements: pool.clone(),
-            }
-        }
-
-        fn examine(connection: &mut SqliteConnection) -> BoxFuture<'_, Result<Vec<Finding>, sqlx::Error>> {
-            Box::pin(async {
-                let version: String = query_scalar("SELECT sqlite_version()").fetch_one(connection).await?;
-                Ok(vec![Finding::fine(Self::LABEL, format!("version {version}"))])
-            })
-        }
-
-        fn begin(
-            pool: &Pool<Self>,
-            durability: Durability,
-            _idle_max: Duration, // SQLite knows when a process has gone
-        ) -> BoxFuture<'_, Result<Transaction<'static, Self>, sqlx::Error>> {
-            Box::pin(pool.begin_with(match durability {
-                Durability::Synced => "PRAGMA synchronous = FULL; BEGIN IMMEDIATE",
-                Durability::Async => "PRAGMA synchronous = NORMAL; BEGIN IMMEDIATE",
-            }))
-        }
-
-        fetching!();
-    }
-}
+mod sqlite;

@@ -19,9 +19,11 @@
 
 mod check;
 mod claims;
+mod cleanup;
 mod commit;
 mod database;
 mod error;
+mod group_commit;
 mod inbox;
 mod outbox;
 mod outbox_admin;

@@ -14,6 +14,8 @@ pub struct Dialect {
     pub(crate) numbers: &'static str,
     /// Takes a lock, so that two nodes do not create the tables at once.
     pub(crate) schema_lock: &'static str,
+    /// Locks the rows of a `SELECT`, and leaves out those that another transaction has locked.
+    pub(crate) skip_locked: &'static str,
     /// Stand before and behind a statement that returns something, and have it wait for no disk.
     pub(crate) unsynced: Option<[&'static str; 2]>,
 }
@@ -45,6 +47,7 @@ impl Statement {
                 ("{now}", dialect.now),
                 ("{bytes}", dialect.bytes),
                 ("{schema_lock}", dialect.schema_lock),
+                ("{skip_locked}", dialect.skip_locked),
                 ("{numbers}", dialect.numbers),
             ];
             words.into_iter().fold(self.template.to_owned(), |text, (word, by)| text.replace(word, by))

@@ -1,7 +1,7 @@
 use std::{
     fmt, io,
     sync::{
-        Arc, Weak,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -9,39 +9,23 @@ use std::{
 
 use convoke_core::{backend::store::StoreError, health::Severity};
 use sqlx::{Pool, Transaction, pool::PoolConnection};
-use tokio::time::{MissedTickBehavior, interval, timeout};
-use tracing::{debug, warn};
+use tokio::time::timeout;
+use tracing::warn;
 
 use crate::{
     Error, ErrorKind,
     check::{SCHEMA_VERSION, examine, stored_version},
+    cleanup::remove_expired,
     database::{Durability, SqlDatabase, SqlValue, StorePools, StoredRow, fetch},
     error::{ErrorCause, cause, store_error},
+    group_commit::OutcomeQueue,
     statement::Statement,
 };
 
 /// The longest time that a transaction of the stores stands idle between two statements.
 pub(crate) const IDLE_MAX: Duration = Duration::from_secs(5);
-/// The interval at which outdated rows are removed.
-const CLEANING_INTERVAL: Duration = Duration::from_secs(60);
-/// Rows that are removed in one step, so that nobody waits for long.
-const REMOVED_AT_ONCE: i64 = 500;
 
 static SCHEMA: Statement = Statement::new(include_str!("schema.sql"));
-static REMOVE_OUTDATED: [Statement; 3] = [
-    Statement::new(
-        "DELETE FROM convoke_claims WHERE (scope, key) IN
-            (SELECT scope, key FROM convoke_claims WHERE keep_until <= {now} LIMIT $1) RETURNING fence",
-    ),
-    Statement::new(
-        "DELETE FROM convoke_checkpoints WHERE scope IN
-            (SELECT scope FROM convoke_checkpoints WHERE keep_until <= {now} LIMIT $1) RETURNING version",
-    ),
-    Statement::new(
-        "DELETE FROM convoke_calls WHERE call IN
-            (SELECT call FROM convoke_calls WHERE keep_until <= {now} LIMIT $1) RETURNING keep_until",
-    ),
-];
 
 /// The stores of a node, in the database of the service. Cloning is cheap and shares the connections.
 pub struct Stores<D: SqlDatabase> {
@@ -50,6 +34,7 @@ pub struct Stores<D: SqlDatabase> {
 
 pub(crate) struct SqlStoresInner<D: SqlDatabase> {
     pub(crate) pools: StorePools<D>,
+    pub(crate) outcome_queue: OutcomeQueue,
     /// True if the database was found to be one that nodes can work with.
     checked: AtomicBool,
 }
@@ -85,8 +70,10 @@ impl<D: SqlDatabase> Stores<D> {
     /// # Errors
     /// When the tables are missing or of another version, and when the database refuses us for good.
     pub async fn connect(pool: &Pool<D>) -> Result<Self, Error> {
+        let pools = D::pools(pool);
+        let outcome_queue = OutcomeQueue::start(pools.outcomes.clone());
         let stores = Self {
-            inner: Arc::new(SqlStoresInner { pools: D::pools(pool), checked: AtomicBool::new(false) }),
+            inner: Arc::new(SqlStoresInner { pools, outcome_queue, checked: AtomicBool::new(false) }),
         };
         match stores.vet().await {
             Err(error) if error.kind() == ErrorKind::Unavailable => {
@@ -94,7 +81,7 @@ impl<D: SqlDatabase> Stores<D> {
             }
             vetted => vetted?,
         }
-        tokio::spawn(remove_outdated(Arc::downgrade(&stores.inner)));
+        tokio::spawn(remove_expired(Arc::downgrade(&stores.inner)));
         Ok(stores)
     }
 
@@ -132,7 +119,7 @@ impl<D: SqlDatabase> Stores<D> {
         self.write_with(Durability::Async, statement, values).await
     }
 
-    /// Runs one statement that stores an outcome. Outcomes have their own connections: they wait for the disk, and must
+    /// Stores an outcome that no batch has stored. Outcomes have their own connections: they wait for the disk, and must
     /// neither hold up the renewal of leases nor queue behind new claims.
     pub(crate) async fn write_outcome(
         &self,
@@ -185,10 +172,9 @@ async fn answer<D: SqlDatabase>(
     values: &[SqlValue<'_>],
 ) -> Result<Vec<StoredRow>, sqlx::Error> {
     within::<D, _>(async {
-        let mut call = DatabaseCall::begin(pool).await?;
+        let mut call = DatabaseCall::acquire(pool).await?;
         let answered = D::fetch(&mut call.connection, sql, values).await;
-        call.has_answered = !answered.as_ref().is_err_and(|error| cause(error) == ErrorCause::Unavailable);
-        answered
+        call.release(answered)
     })
     .await
 }
@@ -201,9 +187,15 @@ pub(crate) struct DatabaseCall<D: SqlDatabase> {
 }
 
 impl<D: SqlDatabase> DatabaseCall<D> {
-    pub(crate) async fn begin(pool: &Pool<D>) -> Result<Self, sqlx::Error> {
+    pub(crate) async fn acquire(pool: &Pool<D>) -> Result<Self, sqlx::Error> {
         // The future of `acquire` has many kilobytes, which each future around it would hold and copy.
         Ok(Self { connection: Box::pin(pool.acquire()).await?, has_answered: false })
+    }
+
+    /// Passes on the result of the call, and keeps the connection unless the database was unavailable.
+    pub(crate) fn release<T>(mut self, result: Result<T, sqlx::Error>) -> Result<T, sqlx::Error> {
+        self.has_answered = !result.as_ref().is_err_and(|error| cause(error) == ErrorCause::Unavailable);
+        result
     }
 }
 
@@ -222,29 +214,6 @@ pub(crate) async fn within<D: SqlDatabase, T>(
     timeout(D::ANSWER_TIMEOUT, answer).await.unwrap_or_else(|_| {
         Err(sqlx::Error::Io(io::Error::new(io::ErrorKind::TimedOut, "the database does not answer")))
     })
-}
-
-/// Removes outdated rows in small steps, until the stores are gone.
-async fn remove_outdated<D: SqlDatabase>(stores: Weak<SqlStoresInner<D>>) {
-    let mut ticks = interval(CLEANING_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        ticks.tick().await;
-        let Some(inner) = stores.upgrade() else { return };
-        let stores = Stores { inner };
-        for statement in &REMOVE_OUTDATED {
-            loop {
-                match stores.write(statement, &[SqlValue::Number(REMOVED_AT_ONCE)]).await {
-                    Ok(removed) if removed.len() == REMOVED_AT_ONCE.unsigned_abs() as usize => {}
-                    Ok(_) => break,
-                    Err(error) => {
-                        debug!(%error, "outdated rows stay for now");
-                        break;
-                    }
-                }
-            }
-        }
-    }
 }
 
 impl<D: SqlDatabase> Clone for Stores<D> {

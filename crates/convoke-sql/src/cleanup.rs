@@ -1,0 +1,59 @@
+//! Removes expired claims, checkpoints and calls.
+use std::{sync::Weak, time::Duration};
+
+use tokio::time::{MissedTickBehavior, interval};
+use tracing::debug;
+
+use crate::{
+    Stores,
+    database::{SqlDatabase, SqlValue},
+    statement::Statement,
+    stores::SqlStoresInner,
+};
+
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
+/// Rows that are removed in one step, so that nobody waits for long.
+const REMOVED_AT_ONCE: usize = 500;
+
+/// Each statement removes `$1` expired rows of one table. Its subquery locks the rows, so that nobody renews one before it is removed.
+///
+/// Postgres uses the index of the claims because it evaluates `(SELECT {now})` once, and because the index has their order.
+static REMOVE_EXPIRED: [Statement; 3] = [
+    Statement::new(
+        "DELETE FROM convoke_claims WHERE (scope, key) IN (
+            SELECT scope, key FROM convoke_claims WHERE keep_until <= (SELECT {now})
+            ORDER BY keep_until LIMIT $1 {skip_locked}
+        ) RETURNING fence",
+    ),
+    Statement::new(
+        "DELETE FROM convoke_checkpoints WHERE scope IN
+            (SELECT scope FROM convoke_checkpoints WHERE keep_until <= {now} LIMIT $1 {skip_locked}) RETURNING version",
+    ),
+    Statement::new(
+        "DELETE FROM convoke_calls WHERE call IN
+            (SELECT call FROM convoke_calls WHERE keep_until <= {now} LIMIT $1 {skip_locked}) RETURNING keep_until",
+    ),
+];
+
+/// Removes expired rows in small steps, until the stores are gone.
+pub(crate) async fn remove_expired<D: SqlDatabase>(stores: Weak<SqlStoresInner<D>>) {
+    let mut ticks = interval(CLEANUP_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let Some(inner) = stores.upgrade() else { return };
+        let stores = Stores { inner };
+        for statement in &REMOVE_EXPIRED {
+            loop {
+                match stores.write(statement, &[SqlValue::count(REMOVED_AT_ONCE)]).await {
+                    Ok(removed) if removed.len() >= REMOVED_AT_ONCE => {}
+                    Ok(_) => break,
+                    Err(error) => {
+                        debug!(%error, "expired rows stay for now");
+                        break;
+                    }
+                }
+            }
+        }
+    }
+}
