@@ -1,5 +1,6 @@
 //! The way out of the outbox: what a commit recorded is published at once, and what a dead node left behind by
 //! whoever finds it.
+mod active_drains;
 mod admin;
 mod drain;
 mod lag;
@@ -11,7 +12,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use tokio::{
     sync::{mpsc, oneshot},
-    time::{Instant, timeout, timeout_at},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 use tracing::{debug, warn};
 use uuid::Uuid;
@@ -21,6 +22,7 @@ use crate::{
     RelaySettings, RoutingKey, RowBatch, StagedRow, StoreError, TransportHealth, backend::sync::Mutex,
     shared::NodeShared, staging::StagedMessages,
 };
+use active_drains::ActiveDrains;
 pub use admin::{OutboxAdmin, OutboxPage, OutboxPart, WaitingRow, unknown_place};
 pub use lag::OutboxLag;
 use lag::SlotLags;
@@ -33,8 +35,13 @@ pub(crate) use unit_of_work::{CommitError, RecordedUnit, UnitOfWork};
 pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The time for which an answer waits for the broker to take what it staged, so that what its receiver sends next comes
-/// behind it. While the broker is known to be away it does not wait.
+/// behind it. It does not wait while the broker is known to be away, or when its rows queue behind others.
 const RELAYED_WAIT: Duration = Duration::from_millis(250);
+
+/// The most rows in a slot before its commits get backpressure.
+const UNTHROTTLED_ROWS_MAX: u64 = 256;
+/// The delay of an answer for each row beyond [`UNTHROTTLED_ROWS_MAX`], up to [`RELAYED_WAIT`] in all.
+const BACKPRESSURE_PER_ROW: Duration = Duration::from_micros(250);
 
 /// Commits whose rows wait for the relay's attention. What finds no place here is found by a sweep.
 const NOTICES_MAX: usize = 4096;
@@ -52,17 +59,18 @@ pub(crate) struct OutboxRelay {
     sweep_every: Duration,
     waiting_max: u64,
     lags: SlotLags,
+    active_drains: ActiveDrains,
     notices: mpsc::Sender<RowsNotice>,
     inbox: Mutex<Option<mpsc::Receiver<RowsNotice>>>, // until the task has it
 }
 
-/// Rows that were just recorded.
+/// Rows that were just recorded, or that a sweep has found.
 struct RowsNotice {
     slot: u16,
     /// The rows that can be published without asking the store.
     batch: Option<(RowBatch, Instant)>,
     /// Told when the broker has them.
-    relayed: oneshot::Sender<()>,
+    relayed: Option<oneshot::Sender<()>>,
 }
 
 impl OutboxRelay {
@@ -78,7 +86,8 @@ impl OutboxRelay {
         };
         let (lags, sweep_every) = (SlotLags::new(store.slots()), config.outbox_sweep);
         let inbox = Mutex::new(Some(inbox));
-        Self { store, outbox, sweep_every, waiting_max, lags, notices, inbox }
+        let active_drains = ActiveDrains::new(store.slots());
+        Self { store, outbox, sweep_every, waiting_max, lags, active_drains, notices, inbox }
     }
 
     /// The lag of the outbox, as far as this node knows.
@@ -132,14 +141,14 @@ impl OutboxRelay {
     async fn publish_recorded(&self, node: &NodeShared, recorded: UnrelayedRows) {
         let UnrelayedRows { stored, since, rows } = recorded;
         let batch = match stored.relay {
-            RelayOwner::Others => return,
+            RelayOwner::Others => return apply_backpressure(node, stored.waiting).await,
             RelayOwner::Take => None,
             RelayOwner::Yours { fence, places } => {
                 Some((RowBatch { fence, rows: places.into_iter().zip(rows).collect() }, since))
             }
         };
         let (relayed, finished) = oneshot::channel();
-        if self.notices.try_send(RowsNotice { slot: stored.slot, batch, relayed }).is_err() {
+        if self.notices.try_send(RowsNotice { slot: stored.slot, batch, relayed: Some(relayed) }).is_err() {
             debug!(slot = stored.slot, "the relay is busy: a sweep will find the rows");
             return;
         }
@@ -150,6 +159,14 @@ impl OutboxRelay {
 
     fn take_inbox(&self) -> Option<mpsc::Receiver<RowsNotice>> {
         self.inbox.lock().take()
+    }
+}
+
+/// Delays an answer whose slot has a backlog. The messages of one key leave one by one, so the callers of a hot key would else fill the outbox.
+async fn apply_backpressure(node: &NodeShared, waiting: u64) {
+    let excess = u32::try_from(waiting.saturating_sub(UNTHROTTLED_ROWS_MAX)).unwrap_or(u32::MAX);
+    if excess > 0 && node.transport.health() == TransportHealth::Up {
+        sleep(RELAYED_WAIT.min(BACKPRESSURE_PER_ROW * excess)).await;
     }
 }
 
@@ -198,7 +215,7 @@ impl NodeShared {
     pub(crate) async fn drain_outbox(&self, deadline: Instant) -> u64 {
         let Some(relay) = &self.relay else { return 0 };
         let deadline = deadline.max(Instant::now() + LAST_SWEEP_MIN);
-        let _ = timeout_at(deadline, self.sweep(relay)).await; // late or not, what is recorded stays so
+        let _ = timeout_at(deadline, self.drain_all_slots(relay)).await; // late or not, what is recorded stays so
         relay.lag().waiting
     }
 }

@@ -25,11 +25,16 @@ impl StagedMessages {
     pub(crate) fn slot_key(&self) -> String {
         let keyed = self.messages.iter().find(|staged| staged.message.partition != PARTITION_UNKEYED);
         match (keyed, self.messages.first()) {
-            (Some(staged), _) => format!("partition:{}", staged.message.partition),
+            (Some(staged), _) => partition_slot_key(staged.message.partition),
             (None, Some(staged)) => staged.message.envelope.id().to_string(),
             (None, None) => String::new(),
         }
     }
+}
+
+/// The text from which a store derives the outbox slot for the messages of a partition.
+pub(crate) fn partition_slot_key(partition: u8) -> String {
+    format!("partition:{partition}")
 }
 
 /// A message that waits for the outcome.

@@ -8,8 +8,8 @@
 //! # }
 //! ```
 //!
-//! Every change is one command or one Lua script on keys of one hash slot, so it is atomic on a single server and on a Redis
-//! Cluster. What Redis itself may lose, such as writes that were not replicated before a fail-over, is lost here too.
+//! Every change is one command or one Lua script, so it is atomic. In a Redis Cluster its keys share one hash
+//! slot. What Redis itself may lose, such as writes that were not replicated before a fail-over, is lost here too.
 
 mod check;
 mod claims;

@@ -8,8 +8,8 @@ use convoke_core::{
     BoxFuture,
     backend::{
         outbox::{
-            CommitReceipt, Committed, CompletionRecord, OutboxCommit as Recording, OutboxStore, RelayOwner,
-            RelaySettings, RoutingKey, RowBatch, RowResult, SlotLease, SlotState, StagedRow, Writes,
+            CommitReceipt, Committed, CompletionRecord, OutboxCommit, OutboxStore, RelayOwner, RelaySettings,
+            RoutingKey, RowBatch, RowResult, SlotLease, SlotState, StagedRow, Writes,
         },
         store::StoreError,
     },
@@ -62,7 +62,7 @@ impl OutboxStore for Stores {
     fn commit<'a>(
         &'a self,
         outbox: &'a RelaySettings,
-        commit: Recording<'a>,
+        commit: OutboxCommit<'a>,
     ) -> BoxFuture<'a, Result<Committed, StoreError>> {
         Box::pin(self.commit_now(outbox, commit))
     }
@@ -114,11 +114,11 @@ impl Stores {
     async fn commit_now(
         &self,
         outbox: &RelaySettings,
-        commit: Recording<'_>,
+        commit: OutboxCommit<'_>,
     ) -> Result<Committed, StoreError> {
-        let Recording { record, rows, writes } = commit;
+        let OutboxCommit { record, rows, writes } = commit;
         let writes = writes.iter().map(commit_in).collect::<Result<Vec<_>, _>>()?;
-        let slot = self.slot_of(record, &writes)?;
+        let slot = self.slot_of(&commit, &writes)?;
         if rows.iter().any(|row| row.bytes.len() > StagedRow::BYTES_MAX) {
             return Err(StoreError::refused("a row of the outbox is larger than 8 MiB"));
         }
@@ -162,16 +162,20 @@ impl Stores {
         })
     }
 
-    fn slot_of(&self, record: CompletionRecord<'_>, writes: &[&Commit]) -> Result<Slot, StoreError> {
-        let routing = match record {
-            CompletionRecord::Claim { key, .. } => RoutingKey::Claim(key),
+    fn slot_of(&self, commit: &OutboxCommit<'_>, writes: &[&Commit]) -> Result<Slot, StoreError> {
+        // A script in a Redis Cluster reaches one hash slot, so there the rows have to lie beside the claim.
+        let slot_key = if self.inner.cluster { None } else { commit.message_slot_key() };
+        let routing = match commit.record {
+            CompletionRecord::Claim { key, .. } => {
+                slot_key.as_deref().map_or(RoutingKey::Claim(key), RoutingKey::Text)
+            }
             CompletionRecord::Checkpoint { scope, .. } => RoutingKey::Checkpoint(scope),
             CompletionRecord::Alone { slot_key, .. } => RoutingKey::Text(slot_key),
         };
         Commit::check_all(writes)?;
         let mut slot = None;
-        for commit in writes.iter().filter(|_| self.inner.cluster) {
-            let found = commit.slot(self.inner.keys.slots())?;
+        for write in writes.iter().filter(|_| self.inner.cluster) {
+            let found = write.slot(self.inner.keys.slots())?;
             if *slot.get_or_insert(found) != found {
                 return Err(StoreError::refused("the writes of one handler carry several tags"));
             }

@@ -81,7 +81,7 @@ impl<D: SqlDatabase> Stores<D> {
     ) -> Result<Committed, StoreError> {
         let OutboxCommit { record, rows, writes } = commit;
         check_sizes(record, rows)?;
-        let slot = slot_of(record, rows);
+        let slot = slot_of(&commit);
         let of_handler = HandlerTransaction::find(writes, self)?.map(HandlerTransaction::take);
         let (transaction, is_lost) = match of_handler {
             Some(TransactionStage::Ready(transaction)) => (Ok(transaction), false),
@@ -216,11 +216,10 @@ async fn add_rows<D: SqlDatabase>(
 
 /// Commits that stage messages of one key share a slot, so that these leave in the order of the commits. So do all commits of one
 /// checkpoint.
-fn slot_of(record: CompletionRecord<'_>, rows: &[StagedRow]) -> u16 {
-    let partition = || rows.iter().filter_map(StagedRow::describe).find_map(|row| row.partition);
-    let hash = match record {
-        CompletionRecord::Claim { key, .. } => match partition() {
-            Some(partition) => xxh3_64(format!("partition:{partition}").as_bytes()), // as without a claim
+fn slot_of(commit: &OutboxCommit<'_>) -> u16 {
+    let hash = match commit.record {
+        CompletionRecord::Claim { key, .. } => match commit.message_slot_key() {
+            Some(slot_key) => xxh3_64(slot_key.as_bytes()),
             None => xxh3_64(format!("{}\0{}", key.scope, key.key).as_bytes()),
         },
         CompletionRecord::Checkpoint { scope: text, .. } | CompletionRecord::Alone { slot_key: text, .. } => {

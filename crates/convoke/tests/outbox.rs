@@ -188,6 +188,29 @@ async fn one_run_that_stages_more_than_the_outbox_may_hold_finds_room_once_it_is
     eventually("all events are handled", async || desk.seen() == [0, 1, 2, 3, 4]).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn events_of_idempotent_commands_keep_the_order_of_their_key_under_load() {
+    const CALLERS: u32 = 50;
+    const COMMANDS: u32 = 20;
+    let test = "events_of_idempotent_commands_keep_the_order_of_their_key_under_load";
+    let Some(nats) = NatsServer::start_or_skip(test).await else { return };
+    let Some(redis) = RedisServer::start_or_skip(test).await else { return };
+    let desk = Desk::default();
+    let node = over_nats(&nats, &redis, &desk, 10_000).await;
+    let numbers_of = |caller| caller * COMMANDS..(caller + 1) * COMMANDS;
+    let send_in_order = async |caller| {
+        for number in numbers_of(caller) {
+            place_here(&node, number).await.unwrap();
+        }
+    };
+    join_all((0..CALLERS).map(send_in_order)).await;
+    eventually_within(SOON, "all arrive", async || desk.seen().len() == (CALLERS * COMMANDS) as usize).await;
+    for sent in (0..CALLERS).map(numbers_of) {
+        let seen: Vec<_> = desk.seen().into_iter().filter(|number| sent.contains(number)).collect();
+        assert_eq!(seen, sent.collect::<Vec<_>>());
+    }
+}
+
 #[tokio::test]
 async fn while_nats_is_away_rows_wait_and_leave_when_it_is_back() {
     let test = "while_nats_is_away_rows_wait_and_leave_when_it_is_back";
@@ -205,9 +228,7 @@ async fn while_nats_is_away_rows_wait_and_leave_when_it_is_back() {
     nats.restart().await.unwrap();
     eventually_within(SOON, "all arrive", async || desk.seen().len() == 20).await;
     eventually("the outbox is empty", async || node.outbox().unwrap().waiting == 0).await;
-    let mut seen = desk.seen();
-    seen.sort_unstable();
-    assert_eq!(seen, (0..20).collect::<Vec<_>>());
+    assert_eq!(desk.seen(), (0..20).collect::<Vec<_>>());
     assert_eq!(node.stop().await.waiting, 0);
 }
 

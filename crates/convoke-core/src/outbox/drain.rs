@@ -5,7 +5,7 @@ use futures_util::{StreamExt, future::join_all, stream};
 use tokio::{sync::oneshot, time::Instant};
 use tracing::{debug, error, warn};
 
-use super::OutboxRelay;
+use super::{OutboxRelay, RowsNotice};
 use crate::{
     PARTITION_UNKEYED, RowBatch, RowResult, SlotLease, StagedRow, TransportErrorKind, TransportHealth,
     shared::NodeShared,
@@ -16,9 +16,35 @@ use crate::{
 /// Slots that one sweep looks at together.
 const SWEEP_AT_ONCE: usize = 16;
 
+impl OutboxRelay {
+    /// Takes the slots whose rows nobody publishes, and hands them to the relay's task. It does not wait until they are empty, which
+    /// a busy slot may never be.
+    pub(super) async fn sweep(&self) {
+        let sweep_slot = |slot| async move {
+            if !self.active_drains.contains(slot)
+                && let Some(batch) = self.take_slot(slot).await
+            {
+                let notice = RowsNotice { slot, batch: Some(batch), relayed: None };
+                let _ = self.notices.send(notice).await; // it fails only when the node has stopped
+            }
+        };
+        stream::iter(0..self.store.slots()).for_each_concurrent(SWEEP_AT_ONCE, sweep_slot).await;
+    }
+
+    /// Takes the lease of a slot, and returns its first rows with the time at which it asked for the lease.
+    async fn take_slot(&self, slot: u16) -> Option<(RowBatch, Instant)> {
+        let since = Instant::now();
+        let taken = self.store.take(&self.outbox, slot).await;
+        let slot_state =
+            taken.inspect_err(|error| debug!(%error, slot, "the outbox cannot be looked at")).ok()?;
+        self.lags.note(slot, &slot_state);
+        Some((slot_state.batch?, since))
+    }
+}
+
 impl NodeShared {
-    /// Looks at every slot, and publishes what lies there and nobody else publishes.
-    pub(super) async fn sweep(&self, relay: &OutboxRelay) {
+    /// Publishes the rows of all slots that no other node holds, and waits for that.
+    pub(super) async fn drain_all_slots(&self, relay: &OutboxRelay) {
         let slots = stream::iter(0..relay.store.slots());
         slots.for_each_concurrent(SWEEP_AT_ONCE, |slot| self.drain(relay, slot, None, None)).await;
     }
@@ -29,25 +55,12 @@ impl NodeShared {
         relay: &OutboxRelay,
         slot: u16,
         batch: Option<(RowBatch, Instant)>,
-        relayed: Option<oneshot::Sender<()>>,
+        mut relayed: Option<oneshot::Sender<()>>,
     ) {
-        let (mut relayed, mut since) = (relayed, Instant::now());
-        let mut next = match batch {
-            Some((batch, committed)) => {
-                since = committed;
-                Some(batch)
-            }
-            None => match relay.store.take(&relay.outbox, slot).await {
-                Ok(slot_state) => {
-                    relay.lags.note(slot, &slot_state);
-                    slot_state.batch
-                }
-                Err(error) => {
-                    debug!(%error, slot, "the outbox cannot be looked at");
-                    return;
-                }
-            },
-        };
+        let _draining = relay.active_drains.enter(slot);
+        let batch = if batch.is_some() { batch } else { relay.take_slot(slot).await };
+        let Some((first, mut since)) = batch else { return };
+        let mut next = Some(first);
         while let Some(RowBatch { fence, rows }) = next {
             let slot_lease = SlotLease { slot, fence };
             // Within this no other relay can have the slot: the store's clock started the lease no earlier.

@@ -64,6 +64,16 @@ impl StagedRow {
         })
     }
 
+    /// The partition of the message's key. `None`: the message has no key, or the row is damaged.
+    pub(crate) fn partition(&self) -> Option<u8> {
+        #[derive(Deserialize)]
+        struct RowPartition {
+            partition: u8,
+        }
+        let RowPartition { partition } = rmp_serde::from_slice(&self.bytes).ok()?;
+        (partition != PARTITION_UNKEYED).then_some(partition)
+    }
+
     pub(crate) fn of(staged: &StagedItem) -> Result<Self, String> {
         let StagedItem { message, due } = staged;
         let (codec, payload) = message

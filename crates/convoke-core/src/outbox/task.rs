@@ -44,7 +44,7 @@ async fn run(
     let Some(relay) = &node.relay else { return };
     // Each in a task of its own: the runtime lets one task do only so much at a time, and others go first then.
     let mut drains = JoinSet::new();
-    let mut sweep: BoxFuture<'_, ()> = Box::pin(sweep_at(&node, relay, Instant::now()));
+    let mut sweep: BoxFuture<'_, ()> = Box::pin(sweep_at(relay, Instant::now()));
     loop {
         tokio::select! {
             biased;
@@ -54,7 +54,7 @@ async fn run(
                 let node = Arc::clone(&node);
                 drains.spawn(async move {
                     if let Some(relay) = &node.relay {
-                        node.drain(relay, slot, batch, Some(relayed)).await;
+                        node.drain(relay, slot, batch, relayed).await;
                     }
                 });
             }
@@ -62,13 +62,13 @@ async fn run(
             () = &mut sweep => {
                 // Not all nodes at once.
                 let next = Instant::now() + shortened(relay.sweep_every);
-                sweep = Box::pin(sweep_at(&node, relay, next));
+                sweep = Box::pin(sweep_at(relay, next));
             }
         }
     }
 }
 
-async fn sweep_at(node: &NodeShared, relay: &OutboxRelay, at: Instant) {
+async fn sweep_at(relay: &OutboxRelay, at: Instant) {
     sleep_until(at).await;
-    node.sweep(relay).await;
+    relay.sweep().await;
 }

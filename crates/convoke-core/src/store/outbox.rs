@@ -6,12 +6,12 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::{ClaimHolder, ClaimKey, StoreError, StoredOutcome};
-use crate::BoxFuture;
+use crate::{BoxFuture, staging::partition_slot_key};
 
 /// Records what a handler staged together with its outcome, and hands it to one relay at a time.
 ///
-/// Rows lie in slots. A slot holds some records, their rows and, where the store has any, an application's own
-/// writes, so that all of them can change in one step.
+/// Rows lie in slots. The rows of a checkpoint share one slot. Other rows go to the slot of their first keyed message
+/// ([`OutboxCommit::message_slot_key`]), unless the store can change them atomically only beside their record.
 ///
 /// # Contract
 /// - `commit` records everything it is given in one atomic step, or nothing: not when the claim is fenced, not
@@ -99,6 +99,17 @@ pub struct OutboxCommit<'a> {
     pub writes: &'a [Writes],
 }
 
+impl OutboxCommit<'_> {
+    /// Returns the slot key of the first keyed message, or `None` if no message has a key.
+    ///
+    /// A store that derives a claim's slot from it keeps the messages of one key in order, whatever the idempotency keys of their
+    /// commands are. [`CompletionRecord::Alone`] has the same `slot_key` for the same messages.
+    #[must_use]
+    pub fn message_slot_key(&self) -> Option<String> {
+        self.rows.iter().find_map(StagedRow::partition).map(partition_slot_key)
+    }
+}
+
 /// A record that says that a handler is done.
 #[derive(Debug, Clone, Copy)]
 pub enum CompletionRecord<'a> {
@@ -138,7 +149,7 @@ pub enum RoutingKey<'a> {
     Claim(&'a ClaimKey),
     /// A node's checkpoint.
     Checkpoint(&'a str),
-    /// Nothing that exists: the writes choose the slot, and equal texts have one.
+    /// A slot key. Equal ones share a slot, unless writes choose it.
     Text(&'a str),
 }
 

@@ -80,7 +80,7 @@ impl StoresState {
         if !commit.writes.is_empty() {
             return Err(StoreError::refused("in-process stores take no writes of an application"));
         }
-        let slot = slot_of(commit.record);
+        let slot = slot_of(&commit);
         let known = match commit.record {
             CompletionRecord::Alone { call, .. } => self.outbox.calls.contains(&call),
             CompletionRecord::Claim { key, .. } => {
@@ -220,10 +220,13 @@ impl OutboxStore for InProcessStores {
     }
 }
 
-fn slot_of(record: CompletionRecord<'_>) -> u16 {
+fn slot_of(commit: &OutboxCommit<'_>) -> u16 {
     let mut hasher = DefaultHasher::new();
-    match record {
-        CompletionRecord::Claim { key, .. } => key.hash(&mut hasher),
+    match commit.record {
+        CompletionRecord::Claim { key, .. } => match commit.message_slot_key() {
+            Some(slot_key) => slot_key.hash(&mut hasher),
+            None => key.hash(&mut hasher),
+        },
         CompletionRecord::Checkpoint { scope, .. } => scope.hash(&mut hasher),
         CompletionRecord::Alone { slot_key, .. } => slot_key.hash(&mut hasher),
     }
