@@ -14,6 +14,7 @@ mod outbox;
 mod peers;
 mod plot;
 mod program;
+mod redis_scripts;
 mod report;
 mod requests;
 mod rounds;

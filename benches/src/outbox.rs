@@ -81,7 +81,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
         Side::new("Convoke", |time| measure(&orders, &commands, &latencies, time)),
         Side::new("the same steps by hand", |time| measure(&orders, &by_hand, &by_hand_latencies, time)),
     ];
-    let p50 = rounds::run(plan, sides)?;
+    let p50 = rounds::run(&plan.with_goal_rounds(), sides)?;
     let p99 = p50.iter().map(|side| {
         let mut p99 = Figures::new(format!("{}, p99", side.name));
         p99.samples = side
@@ -95,9 +95,9 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
     let title = format!("from a handler to another node's through the outbox, {RATE} commands a second");
     report.table(&title, Unit { name: "ms, lower is better", decimals: 2 }, &figures);
     report.limit(&figures[0], Goal::AtMost(P50_MS_MAX));
+    report.by_hand(&figures[0], &figures[1]);
     report.limit(&figures[2], Goal::AtMost(P99_MS_MAX));
-    report.ratio(&figures[0], &figures[1], Goal::None);
-    report.ratio(&figures[2], &figures[3], Goal::None);
+    report.by_hand(&figures[2], &figures[3]);
     Ok(())
 }
 

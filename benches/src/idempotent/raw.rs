@@ -11,7 +11,7 @@ use convoke_bench_driver::{Caller, Echo};
 use redis::{Script, aio::MultiplexedConnection};
 use uuid::Uuid;
 
-use crate::{BoxError, message::encode};
+use crate::{BoxError, message::encode, redis_scripts};
 
 pub(super) const LEASE_MS: u64 = 30_000;
 pub(super) const RETENTION_MS: u64 = 24 * 3_600_000;
@@ -20,13 +20,6 @@ const CLAIM: &str = "INSERT INTO outcomes (id) VALUES ($1) ON CONFLICT DO NOTHIN
 const COMPLETE: &str = "UPDATE outcomes SET answer = $2 WHERE id = $1";
 /// As many as Convoke has for its claims and outcomes.
 const CONNECTIONS: u32 = 14;
-
-/// What both scripts have behind their first line, and the two.
-const RECORD: &str = include_str!("../../../crates/convoke-redis/src/lua/claim_record.lua");
-const SCRIPTS: [&str; 2] = [
-    include_str!("../../../crates/convoke-redis/src/lua/claim.lua"),
-    include_str!("../../../crates/convoke-redis/src/lua/complete.lua"),
-];
 
 /// The two scripts with which Convoke claims a key and stores an outcome, called by redis-rs. Under load Convoke claims most new
 /// keys without the first one.
@@ -40,11 +33,7 @@ pub(super) struct OnRedis {
 impl OnRedis {
     pub(super) async fn connect(url: String) -> Result<Self, BoxError> {
         let connection = redis::Client::open(url)?.get_multiplexed_async_connection().await?;
-        let script = |source: &str| {
-            let (first, rest) = source.split_once('\n').unwrap_or((source, ""));
-            Script::new(&[first, "\n", RECORD, rest].concat())
-        };
-        Ok(Self { connection, claim: script(SCRIPTS[0]), complete: script(SCRIPTS[1]) })
+        Ok(Self { connection, claim: redis_scripts::claim(), complete: redis_scripts::complete() })
     }
 }
 

@@ -1,5 +1,7 @@
-//! The same steps without Convoke: claim the key, store the outcome with the event, publish it, remove it, record that it was
-//! handled, acknowledge it.
+//! The same steps without Convoke, with its scripts for the outbox: claim the key, commit the outcome with the event to one of the
+//! slots, publish and settle under the slot's lease, record that the event was handled, acknowledge it.
+//!
+//! It does less than Convoke: it has no envelopes, deadlines, retries or sweeps, and its checkpoint is a plain `SET`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,36 +11,51 @@ use async_nats::{
 };
 use bytes::Bytes;
 use convoke_bench_driver::Caller;
-use futures_util::TryStreamExt;
-use redis::{AsyncCommands, Script, aio::MultiplexedConnection};
+use futures_util::{TryStreamExt, future::try_join_all};
+use redis::{AsyncCommands, Script, Value, aio::MultiplexedConnection, from_redis_value_ref};
 use uuid::Uuid;
 
 use super::{BEGUN, Latencies};
 use crate::{
     BoxError,
     message::{decode, encode},
+    redis_scripts,
 };
 
 const STREAM: &str = "by-hand";
 /// Events that are handled at a time.
 const CONCURRENCY: usize = 64;
-const CLAIM: &str = "
-    if redis.call('EXISTS', KEYS[1]) == 1 then return 0 end
-    redis.call('HSET', KEYS[1], 'state', 'running', 'fence', redis.call('INCR', KEYS[2]))
-    redis.call('PEXPIRE', KEYS[1], 30000)
-    return 1";
-const COMMIT: &str = "
-    if redis.call('HGET', KEYS[1], 'state') ~= 'running' then return false end
-    redis.call('HSET', KEYS[1], 'state', 'replied', 'answer', ARGV[1])
-    redis.call('PEXPIRE', KEYS[1], 86400000)
-    return redis.call('XADD', KEYS[2], '*', 'row', ARGV[2])";
+// The defaults of Convoke.
+const SLOTS: u128 = 64;
+const LEASE_MS: u64 = 4_000;
+const RETENTION_MS: u64 = 24 * 3_600_000;
+const ROWS_MAX: u64 = 100_000;
+const BATCH_MAX: u64 = 128;
+/// The name of the only relay.
+const RELAY: &str = "by-hand";
+/// The values that come before the rows in the answer of `outbox_settle.lua`.
+const SLOT_STATE_VALUES: usize = 4;
+
+/// An event in the outbox.
+struct OutboxRow {
+    place: String,
+    id: String,
+    event: Bytes,
+}
+
+impl OutboxRow {
+    fn read([place, id, event]: &[Value; 3]) -> Result<Self, BoxError> {
+        let event = from_redis_value_ref::<Vec<u8>>(event)?.into();
+        Ok(Self { place: from_redis_value_ref(place)?, id: from_redis_value_ref(id)?, event })
+    }
+}
 
 #[derive(Clone)]
 pub(super) struct Commands {
     redis: MultiplexedConnection,
-    context: Context,
-    claim: Arc<Script>,
+    context: Arc<Context>,
     commit: Arc<Script>,
+    settle: Arc<Script>,
 }
 
 impl Commands {
@@ -55,31 +72,58 @@ impl Commands {
         let redis = redis.get_multiplexed_async_connection().await?;
         Ok(Self {
             redis,
-            context,
-            claim: Arc::new(Script::new(CLAIM)),
-            commit: Arc::new(Script::new(COMMIT)),
+            context: Arc::new(context),
+            commit: Arc::new(redis_scripts::commit()),
+            settle: Arc::new(redis_scripts::outbox_settle()),
         })
     }
 
-    async fn relay(mut self, place: String, event: Bytes) -> Result<(), BoxError> {
+    /// Publishes the first row of a slot, and then those that were committed behind it, until the slot is empty.
+    async fn relay(mut self, slot_keys: [String; 3], fence: u64, first: OutboxRow) -> Result<(), BoxError> {
+        let mut rows = vec![first];
+        while !rows.is_empty() {
+            try_join_all(rows.iter().map(|row| self.publish(row))).await?;
+            let mut settle = self.settle.key(&slot_keys[..]);
+            settle.arg((RELAY, fence, LEASE_MS, BATCH_MAX, rows.len()));
+            for row in &rows {
+                settle.arg((&row.place, ""));
+            }
+            let answer: Vec<Value> = settle.invoke_async(&mut self.redis).await?;
+            let (next, _) = answer[SLOT_STATE_VALUES..].as_chunks();
+            rows = next.iter().map(OutboxRow::read).collect::<Result<_, _>>()?;
+        }
+        Ok(())
+    }
+
+    async fn publish(&self, row: &OutboxRow) -> Result<(), BoxError> {
         let mut headers = HeaderMap::new();
-        headers.insert("Nats-Msg-Id", Uuid::now_v7().to_string());
-        self.context.publish_with_headers(format!("{STREAM}.committed"), headers, event).await?.await?;
-        let _: u64 = self.redis.xdel("by-hand:rows", &[place]).await?;
+        headers.insert("Nats-Msg-Id", &*row.id);
+        self.context
+            .publish_with_headers(format!("{STREAM}.committed"), headers, row.event.clone())
+            .await?
+            .await?;
         Ok(())
     }
 }
 
 impl Caller for Commands {
     async fn call(&self, number: u32, _text: String) -> Result<u32, BoxError> {
-        let mut redis = self.redis.clone();
-        let record = format!("by-hand:{}", Uuid::now_v7());
-        let _: u64 = self.claim.key(&record).key("by-hand:fence").invoke_async(&mut redis).await?;
-        let event: Bytes = encode(&BEGUN.elapsed())?;
+        let (mut redis, command_id) = (self.redis.clone(), Uuid::now_v7());
+        let (record, holder) = (format!("by-hand:{command_id}"), format!("{command_id} 1"));
+        let running = format!("running {holder} 1 {number:032x} {command_id} {RETENTION_MS} 0 ");
+        redis::cmd("SET").arg((&record, running, "NX", "PX", RETENTION_MS)).exec_async(&mut redis).await?;
+
+        let (id, event) = (Uuid::now_v7().to_string(), encode(&BEGUN.elapsed())?);
+        let slot = command_id.as_u128() % SLOTS;
+        let slot_keys = ["rows", "lease", "set-aside"].map(|name| format!("by-hand:{slot}:{name}"));
         let mut commit = self.commit.key(&record);
-        let commit = commit.key("by-hand:rows").arg(number).arg(&event[..]);
-        let place: String = commit.invoke_async(&mut redis).await?;
-        tokio::spawn(self.clone().relay(place, event));
+        commit.key(&slot_keys[..2]).arg(("claim", holder, "replied", number, RETENTION_MS, "", ""));
+        commit.arg((RELAY, LEASE_MS, ROWS_MAX, 1, &id, &event[..], 0));
+        let (_state, _version, _waiting, relay, fence, place): (String, u64, u64, String, u64, String) =
+            commit.invoke_async(&mut redis).await?;
+        if relay == "yours" {
+            tokio::spawn(self.clone().relay(slot_keys, fence, OutboxRow { place, id, event }));
+        }
         Ok(number)
     }
 }
