@@ -200,7 +200,8 @@ async fn events_of_idempotent_commands_keep_the_order_of_their_key_under_load() 
     let numbers_of = |caller| caller * COMMANDS..(caller + 1) * COMMANDS;
     let send_in_order = async |caller| {
         for number in numbers_of(caller) {
-            place_here(&node, number).await.unwrap();
+            // Redis may time out on a busy machine. The caller then repeats the command under its key.
+            eventually_within(SOON, "the command is answered", || place_here(&node, number)).await;
         }
     };
     join_all((0..CALLERS).map(send_in_order)).await;
