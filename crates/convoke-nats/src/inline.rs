@@ -2,6 +2,7 @@
 
 use std::{
     future::poll_fn,
+    iter,
     panic::{AssertUnwindSafe, catch_unwind},
     task::{Context, Poll, Waker},
     time::Duration,
@@ -12,6 +13,8 @@ use convoke_core::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
 use tokio::time::Instant;
 
+/// The most messages that are handled before their replies are sent, or their checkpoint is saved.
+const READY_MESSAGES_MAX: usize = 128;
 /// A poll that took longer holds up those behind it.
 const POLL_MAX: Duration = Duration::from_micros(100);
 /// So many get a task of their own at once after a poll that took longer, and twice as many each time the next one
@@ -87,6 +90,11 @@ impl InlinePoll {
         }));
         outcome.unwrap_or_else(|panic| FirstPoll::Panicked(panic_text(&*panic)))
     }
+}
+
+/// A message and those that have come behind it already, at most [`READY_MESSAGES_MAX`].
+pub(crate) fn ready_messages(first: Message, subscriber: &mut Subscriber) -> impl Iterator<Item = Message> {
+    iter::once(first).chain(iter::from_fn(|| subscriber.next().now_or_never()?)).take(READY_MESSAGES_MAX)
 }
 
 /// The value of a future, or what it panicked with.

@@ -22,7 +22,10 @@ use crate::{
     Error,
     connection::ServerConnection,
     task::OwnedTask,
-    wire::token::{self, ReplyToken},
+    wire::{
+        reply_batch,
+        token::{self, ReplyToken},
+    },
 };
 use batch::OutgoingRequest;
 use pending::{Answer, PendingCalls, WaitingCall};
@@ -45,7 +48,7 @@ impl RequestInbox {
         let subscriber = link.client().subscribe(format!("{prefix}*")).await.map_err(Error::unavailable)?;
         let calls = Arc::new(PendingCalls::default());
         let tasks = [
-            OwnedTask::spawn(read(subscriber, prefix.len(), Arc::clone(&calls))),
+            OwnedTask::spawn(route_replies(subscriber, prefix.len(), Arc::clone(&calls))),
             OwnedTask::spawn(fail_on_breaks(Arc::clone(&link), Arc::clone(&calls))),
             OwnedTask::spawn(batch::write(Arc::clone(&link), Arc::clone(&calls))),
         ];
@@ -66,15 +69,20 @@ impl RequestInbox {
             Some(envelope) => ReplyToken::of(envelope, call).subject(&self.prefix),
             None => token::bare_subject(&self.prefix, call),
         };
-        let reply = Some(reply.into());
-        self.call(call, deadline, OutgoingRequest { subject: subject.into(), reply, headers, payload })
+        let (reply, message_id) = (Some(reply.into()), envelope.map(Envelope::id));
+        self.call(
+            call,
+            deadline,
+            OutgoingRequest { subject: subject.into(), reply, headers, payload, message_id },
+        )
     }
 
     /// Waits until the server has processed what this connection sent before: a message to ourselves came back.
     pub(crate) async fn barrier(&self, deadline: Instant) -> Result<(), TransportError> {
         let call = self.calls.number();
         let subject = token::bare_subject(&self.prefix, call).into();
-        let request = OutgoingRequest { subject, reply: None, headers: None, payload: Bytes::new() };
+        let request =
+            OutgoingRequest { subject, reply: None, headers: None, payload: Bytes::new(), message_id: None };
         self.call(call, deadline, request).await.map(drop)
     }
 
@@ -134,12 +142,23 @@ async fn outcome(
     }
 }
 
-async fn read(mut subscriber: Subscriber, prefix_bytes: usize, calls: Arc<PendingCalls>) {
+/// Hands each answer to its call, also those that came in a batch.
+async fn route_replies(mut subscriber: Subscriber, prefix_bytes: usize, calls: Arc<PendingCalls>) {
     while let Some(message) = subscriber.next().await {
-        let Some(call) = message.subject.get(prefix_bytes..).and_then(token::call_of) else { continue };
-        calls.answer(call, Ok(message));
+        if reply_batch::is_batch(&message) {
+            for (call, payload) in reply_batch::read(message.payload) {
+                calls.answer_from_batch(call, message_from_batched_reply(payload));
+            }
+        } else if let Some(call) = message.subject.get(prefix_bytes..).and_then(token::call_of) {
+            calls.answer(call, Ok(message));
+        }
     }
     calls.fail(); // the connection was closed
+}
+
+fn message_from_batched_reply(payload: Bytes) -> Message {
+    let (subject, length) = (Subject::from_static(""), payload.len());
+    Message { subject, reply: None, payload, headers: None, status: None, description: None, length }
 }
 
 async fn fail_on_breaks(link: Arc<ServerConnection>, calls: Arc<PendingCalls>) {

@@ -9,27 +9,35 @@ use std::{
     time::Duration,
 };
 
-use async_nats::{Message, PublishError, Subject, Subscriber, client::PublishErrorKind};
+use async_nats::{Message, Subject, Subscriber, client::PublishErrorKind};
 use convoke_core::{
-    DeliveryError,
-    backend::transport::{Incoming, Payload, Response, Serve},
+    BoxFuture, DeliveryError,
+    backend::{
+        sync::Mutex,
+        transport::{Incoming, Payload, Response, Serve},
+    },
     codec::Codec,
 };
 use tokio::time::Instant;
 
 mod stuck;
+mod unsent_replies;
 
 use crate::{
     connection::ServerConnection,
     drain::leave,
     fire::post,
     incidents::IncidentKind,
-    inline::{FirstPoll, InlinePoll, caught},
+    inline::{FirstPoll, InlinePoll, caught, ready_messages},
     server::ServerAccess,
     stall::StallDetector,
-    wire::{self, answer},
+    wire::{
+        self,
+        answer::{self, WrittenAnswer},
+    },
 };
 use stuck::StuckHandlers;
+use unsent_replies::UnsentReplies;
 
 /// The longest time that the server may take to stop.
 const STOP_WAIT: Duration = Duration::from_secs(5);
@@ -56,6 +64,7 @@ struct ResponderState {
     finished: u64,
     finished_later: Arc<AtomicU64>,
     stuck: StuckHandlers,
+    replies: Arc<Mutex<UnsentReplies>>,
 }
 
 impl ResponderState {
@@ -77,8 +86,9 @@ impl RequestResponder {
         loop {
             tokio::select! {
                 biased;
-                message = reading.inline.next(&mut subscriber) => match message {
-                    Some(message) => if self.accept(message, &mut reading) {
+                // Under a flood there is always a next message, which must not keep the node from leaving.
+                message = reading.inline.next(&mut subscriber), if !work.leaving.is_cancelled() => match message {
+                    Some(message) => if self.accept_and_reply(message, &mut subscriber, &mut reading) {
                         let Some(anew) = Box::pin(self.step_aside(subscriber, &mut reading)).await else { return };
                         subscriber = anew;
                     },
@@ -118,10 +128,34 @@ impl RequestResponder {
 
     async fn leave(&self, subscriber: Subscriber, reading: &mut ResponderState) {
         let deadline = Instant::now() + STOP_WAIT;
+        send_replies(&self.server.link, &reading.replies);
         let accept = |message| {
             self.accept(message, reading); // whether they are stuck matters no more
+            send_replies(&self.server.link, &reading.replies);
         };
         leave(subscriber, &self.server.link, &self.server.requests, deadline, accept).await;
+    }
+
+    /// Handles a request and those that have come behind it, and sends their replies. Returns `true` if the handlers are stuck.
+    fn accept_and_reply(
+        &self,
+        first: Message,
+        subscriber: &mut Subscriber,
+        reading: &mut ResponderState,
+    ) -> bool {
+        let stuck = ready_messages(first, subscriber).any(|message| {
+            // Replies that are ready get a task before the next handler runs. As a rule it runs after this read, but a handler
+            // that calls `block_in_place` lets it run at once.
+            if reading.replies.lock().schedule_send() {
+                let (link, replies) = (Arc::clone(&self.server.link), Arc::clone(&reading.replies));
+                tokio::spawn(async move { send_replies(&link, &replies) });
+            }
+            self.accept(message, reading)
+        });
+        if !reading.replies.lock().is_send_scheduled() {
+            send_replies(&self.server.link, &reading.replies);
+        }
+        stuck
     }
 
     /// Handles a request, and returns `true` if the handlers are stuck.
@@ -139,7 +173,7 @@ impl RequestResponder {
             Ok(read) => (read.envelope, read.codec),
             Err(text) => {
                 let failed = Response::Failed(DeliveryError::Undecodable(text));
-                self.answer(message.reply.as_ref(), Codec::default(), failed);
+                answer(&self.server.link, message.reply.as_ref(), Codec::default(), failed);
                 return false;
             }
         };
@@ -147,7 +181,7 @@ impl RequestResponder {
         if !held_up.is_zero() && envelope.expiry.is_some_and(|expiry| expiry.remaining <= held_up) {
             self.server.link.troubles().count(IncidentKind::StaleRequest);
             let failed = Response::Failed(DeliveryError::Overloaded); // it did not run
-            self.answer(message.reply.as_ref(), codec, failed);
+            answer(&self.server.link, message.reply.as_ref(), codec, failed);
             return false;
         }
         let payload = Payload::Bytes { codec, bytes: message.payload };
@@ -162,55 +196,69 @@ impl RequestResponder {
                 let refused = matches!(answered, Response::Failed(DeliveryError::Overloaded));
                 reading.finished += u64::from(!refused);
                 self.server.work.finished.fetch_add(1, Ordering::Relaxed);
-                self.answer(message.reply.as_ref(), codec, answered);
+                if let Some(reply) = message.reply {
+                    let written = answer::write(answered, codec);
+                    if UnsentReplies::takes(&written) {
+                        reading.replies.lock().add(reply, written.payload);
+                    } else {
+                        send_answer(&self.server.link, &reply, codec, written);
+                    }
+                }
                 if refused {
                     return reading.stuck.refused(received, reading.finished());
                 }
             }
             FirstPoll::Panicked(text) => {
-                self.answer(message.reply.as_ref(), codec, Response::Failed(DeliveryError::fault(text)));
+                let failed = Response::Failed(DeliveryError::fault(text));
+                answer(&self.server.link, message.reply.as_ref(), codec, failed);
             }
-            FirstPoll::Pending(future) => {
-                let running = self.server.work.begin();
-                let (work, link, reply) =
-                    (Arc::clone(&self.server.work), Arc::clone(&self.server.link), message.reply);
-                let finished = Arc::clone(&reading.finished_later);
-                tokio::spawn(async move {
-                    let _running = running;
-                    tokio::select! {
-                        outcome = caught(future) => {
-                            work.finished.fetch_add(1, Ordering::Relaxed);
-                            if !matches!(outcome, Ok(Response::Failed(DeliveryError::Overloaded))) {
-                                finished.fetch_add(1, Ordering::Relaxed);
-                            }
-                            let failed = |text| Response::Failed(DeliveryError::fault(text));
-                            answer(&link, reply.as_ref(), codec, outcome.unwrap_or_else(failed));
-                        }
-                        () = work.cut.cancelled() => {}
-                    }
-                });
-            }
+            FirstPoll::Pending(future) => self.finish_in_a_task(future, message.reply, codec, reading),
         }
         false
     }
 
-    fn answer(&self, reply: Option<&Subject>, asked: Codec, answered: Response) {
-        answer(&self.server.link, reply, asked, answered);
+    /// Runs a handler to its end in a task, which answers the request.
+    fn finish_in_a_task(
+        &self,
+        handling: BoxFuture<'static, Response>,
+        reply: Option<Subject>,
+        codec: Codec,
+        reading: &ResponderState,
+    ) {
+        let running = self.server.work.begin();
+        let (work, link) = (Arc::clone(&self.server.work), Arc::clone(&self.server.link));
+        let finished = Arc::clone(&reading.finished_later);
+        tokio::spawn(async move {
+            let _running = running;
+            tokio::select! {
+                outcome = caught(handling) => {
+                    work.finished.fetch_add(1, Ordering::Relaxed);
+                    if !matches!(outcome, Ok(Response::Failed(DeliveryError::Overloaded))) {
+                        finished.fetch_add(1, Ordering::Relaxed);
+                    }
+                    let failed = |text| Response::Failed(DeliveryError::fault(text));
+                    answer(&link, reply.as_ref(), codec, outcome.unwrap_or_else(failed));
+                }
+                () = work.cut.cancelled() => {}
+            }
+        });
     }
+}
+
+fn send_replies(link: &ServerConnection, replies: &Mutex<UnsentReplies>) {
+    replies.lock().send(|subject, reply| post(link.client(), subject, reply.headers, reply.payload).is_ok());
 }
 
 fn answer(link: &ServerConnection, reply: Option<&Subject>, asked: Codec, answered: Response) {
     let Some(reply) = reply else { return }; // somebody published it, and waits for nothing
-    let written = answer::write(answered, asked);
-    let bytes = written.payload.len();
-    if let Err(err) = post(link.client(), reply, written.headers, written.payload) {
-        unsendable(link, reply, asked, bytes, &err);
-    }
+    send_answer(link, reply, asked, answer::write(answered, asked));
 }
 
-/// The caller learns now what it would else learn from its deadline.
-fn unsendable(link: &ServerConnection, reply: &Subject, asked: Codec, bytes: usize, error: &PublishError) {
-    if error.kind() == PublishErrorKind::MaxPayloadExceeded {
+/// Sends an answer, or a failure if it exceeds `max_payload`, so that the caller need not wait for its deadline.
+fn send_answer(link: &ServerConnection, reply: &Subject, asked: Codec, written: WrittenAnswer) {
+    let bytes = written.payload.len();
+    let sent = post(link.client(), reply, written.headers, written.payload);
+    if sent.is_err_and(|error| error.kind() == PublishErrorKind::MaxPayloadExceeded) {
         let text = format!("the reply has {bytes} bytes, more than the server's max_payload allows");
         let written = answer::write_failed(&DeliveryError::fault(text), asked);
         drop(post(link.client(), reply, written.headers, written.payload)); // it is small

@@ -9,6 +9,7 @@
 //! | headers of the sender | headers `x-<name>` |
 //! | JSON instead of MessagePack | header `content-type` |
 //! | an answer that is not a first reply | header `Convoke-Status` ([`answer`]) |
+//! | several replies to one inbox | one message ([`reply_batch`]) |
 //!
 //! A header costs a quarter of the throughput, so a plain request and its reply have none, and a plain event has one.
 
@@ -16,6 +17,7 @@ pub(crate) mod answer;
 #[cfg(test)]
 mod noise;
 mod origin;
+pub(crate) mod reply_batch;
 pub(crate) mod token;
 
 use async_nats::{HeaderMap, Message, Subject};
@@ -119,10 +121,7 @@ pub(crate) struct ReadEnvelope {
 /// # Errors
 /// What is malformed, as a sentence for the sender.
 pub(crate) fn read(message: &Message) -> Result<ReadEnvelope, String> {
-    let from_token = || {
-        let reply = message.reply.as_deref()?;
-        ReplyToken::read(reply.rsplit('.').next()?).map(|token| token.envelope())
-    };
+    let from_token = || ReplyToken::in_subject(message.reply.as_deref()?).map(ReplyToken::envelope);
     let Some(headers) = &message.headers else {
         let envelope = from_token();
         let stranger = envelope.is_none();

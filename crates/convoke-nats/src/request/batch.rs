@@ -7,6 +7,7 @@ use std::{
 use async_nats::{Client, HeaderMap, PublishError, Subject, client::PublishErrorKind};
 use bytes::Bytes;
 use convoke_core::backend::transport::{TransportError, TransportErrorKind};
+use uuid::Uuid;
 
 use super::pending::PendingCalls;
 use crate::connection::ServerConnection;
@@ -18,6 +19,8 @@ pub(super) struct OutgoingRequest {
     pub(super) reply: Option<Subject>,
     pub(super) headers: Option<HeaderMap>,
     pub(super) payload: Bytes,
+    /// The id of the message, if it has an envelope.
+    pub(super) message_id: Option<Uuid>,
 }
 
 impl OutgoingRequest {
@@ -27,7 +30,7 @@ impl OutgoingRequest {
     }
 
     async fn publish(self, client: &Client) -> Result<(), PublishError> {
-        let Self { subject, reply, headers, payload } = self;
+        let Self { subject, reply, headers, payload, .. } = self;
         match (reply, headers) {
             (None, _) => client.publish(subject, payload).await,
             (Some(reply), None) => client.publish_with_reply(subject, reply, payload).await,

@@ -1,5 +1,5 @@
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{HashMap, VecDeque, hash_map::Entry},
     hash::{BuildHasherDefault, Hasher},
     mem,
     sync::{
@@ -14,8 +14,10 @@ use convoke_core::backend::{
     transport::{TransportError, TransportErrorKind},
 };
 use tokio::sync::{Notify, oneshot};
+use uuid::Uuid;
 
 use super::batch::OutgoingRequest;
+use crate::wire::token::CallId;
 
 /// So many requests that nobody wants sent any more are kept, and one for each call that waits.
 const UNWANTED_MAX: usize = 64;
@@ -52,6 +54,7 @@ struct PendingCall {
     answer: oneshot::Sender<Answer>,
     /// The writer has its request: it may be on the wire.
     taken: bool,
+    message_id: Option<Uuid>,
 }
 
 /// The answer to a call; or why it was not sent.
@@ -115,7 +118,7 @@ impl PendingCalls {
                 return None;
             }
             let taken = state.waiting.is_empty() && state.unsent.is_empty() && send(&request);
-            state.waiting.insert(number, PendingCall { answer, taken });
+            state.waiting.insert(number, PendingCall { answer, taken, message_id: request.message_id });
             if !taken {
                 state.forget_unwanted();
                 state.unsent.push_back((number, request));
@@ -173,6 +176,15 @@ impl PendingCalls {
         }
     }
 
+    /// Hands a reply of a batch to its call, if the batch names the id of the call's request.
+    pub(super) fn answer_from_batch(&self, id: CallId, reply: Message) {
+        let call = match self.state().waiting.entry(id.number) {
+            Entry::Occupied(call) if call.get().message_id == Some(id.message_id) => call.remove(),
+            _ => return,
+        };
+        drop(call.answer.send(Ok(reply))); // it may have given up meanwhile
+    }
+
     /// Fails the calls in flight, which are lost: each of them sees its sender go. What was not sent yet is told so.
     pub(super) fn fail(&self) {
         let PendingCallsState { mut waiting, unsent } = mem::take(&mut *self.state());
@@ -207,7 +219,13 @@ mod tests {
     use super::*;
 
     fn request() -> OutgoingRequest {
-        OutgoingRequest { subject: "x".into(), reply: None, headers: None, payload: Bytes::new() }
+        OutgoingRequest {
+            subject: "x".into(),
+            reply: None,
+            headers: None,
+            payload: Bytes::new(),
+            message_id: None,
+        }
     }
 
     fn begin(calls: &PendingCalls) -> (WaitingCall<'_>, oneshot::Receiver<Answer>) {

@@ -1,4 +1,4 @@
-//! Answers: a first reply has no header, everything else says what it is in `Convoke-Status`.
+//! Answers: a first reply that travels alone has no header, everything else says what it is in `Convoke-Status`.
 
 use async_nats::{HeaderMap, Message};
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use convoke_core::{
     codec::{Codec, CodecError, Limits},
 };
 
-const STATUS: &str = "Convoke-Status";
+pub(super) const STATUS: &str = "Convoke-Status";
 
 /// An answer ready to be sent.
 #[derive(Debug)]

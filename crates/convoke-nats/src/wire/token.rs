@@ -24,9 +24,20 @@ pub(crate) struct ReplyToken {
     call: u32,
 }
 
+/// Names a call in a batch of replies. Numbers are easy to guess, so the message's id shows that the responder had the request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct CallId {
+    pub(crate) number: u32,
+    pub(crate) message_id: Uuid,
+}
+
 impl ReplyToken {
     pub(crate) fn of(envelope: &Envelope, call: u32) -> Self {
         Self { id: envelope.id(), expiry: envelope.expiry, unsampled: envelope.unsampled, call }
+    }
+
+    pub(crate) fn call_id(self) -> CallId {
+        CallId { number: self.call, message_id: self.id }
     }
 
     pub(crate) fn envelope(self) -> Envelope {
@@ -34,6 +45,11 @@ impl ReplyToken {
         envelope.expiry = self.expiry;
         envelope.unsampled = self.unsampled;
         envelope
+    }
+
+    /// Reads the last token of a reply subject. `None` for a token that is not ours.
+    pub(crate) fn in_subject(subject: &str) -> Option<Self> {
+        Self::read(split_inbox_and_token(subject)?.1)
     }
 
     /// `None` for a token that is not ours.
@@ -78,6 +94,12 @@ impl ReplyToken {
         URL_SAFE_NO_PAD.encode_string(self.bytes(), &mut subject);
         subject
     }
+}
+
+/// Splits a reply subject at the dot behind which a [`ReplyToken`] would stand. `None`: it has no dot there.
+pub(crate) fn split_inbox_and_token(subject: &str) -> Option<(&str, &str)> {
+    let split = subject.split_at_checked(subject.len().checked_sub(TEXT_BYTES)?);
+    split.filter(|(inbox, _)| inbox.ends_with('.'))
 }
 
 /// The reply subject of a call without an envelope, such as one to JetStream. Its token is the call's number alone: the server

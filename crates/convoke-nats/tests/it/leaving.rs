@@ -20,9 +20,12 @@ use convoke_testing::{eventually, servers::NatsServer};
 use futures_util::future::join3;
 use tokio::{sync::Semaphore, task::JoinSet, time::Instant};
 
-use crate::support::{Echo, Recorder, Silent, command, consume, node, publish, serve, server, soon, up};
+use crate::support::{
+    Answers, Echo, Recorder, Silent, command, consume, node, publish, serve, server, soon, up,
+};
 
 const PLACE: &str = "orders.place.v1";
+const PLACE_SUBJECT: &str = "convoke.cmd.orders.place.v1";
 const PLACED: &str = "orders.placed.v1";
 
 /// Callers that go on until they are told to stop.
@@ -254,4 +257,41 @@ async fn a_member_of_a_group_that_leaves_gives_its_events_to_the_others_at_once(
         "the ack wait is 2 s, it took {:?}",
         left.elapsed()
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_with_a_backlog_leaves_its_queue_group_before_it_has_worked_that_off() {
+    const BACKLOG: usize = 3000;
+    let Some(server) = server("leaving with a backlog").await else { return };
+    let flooded = node(&server.url(), "n1").await;
+    let (handled, is_slow) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(true)));
+    let (counted, slowed) = (Arc::clone(&handled), Arc::clone(&is_slow));
+    // It takes its time before there is a future, so the member cannot move it to a task.
+    let slow = move |incoming: Incoming| {
+        counted.fetch_add(1, Ordering::SeqCst);
+        if slowed.load(Ordering::SeqCst) {
+            tokio::task::block_in_place(|| std::thread::sleep(Duration::from_millis(2)));
+        }
+        Response::Replied { payload: incoming.payload, replayed: false }
+    };
+    serve(&flooded, PLACE, Arc::new(Answers(slow))).await;
+    let client = async_nats::connect(server.url()).await.expect("a client");
+    for _ in 0..BACKLOG {
+        client.publish(PLACE_SUBJECT, "x".into()).await.expect("sent");
+    }
+    eventually("the member is at work", || async { handled.load(Ordering::SeqCst) > 10 }).await;
+
+    let has_left_the_group = async {
+        let probe = || async_nats::Request::new().timeout(Some(Duration::from_millis(100)));
+        eventually("the server has no member", || async {
+            let answer = client.send_request(PLACE_SUBJECT, probe()).await;
+            answer.is_err_and(|error| error.kind() == async_nats::RequestErrorKind::NoResponders)
+        })
+        .await;
+        is_slow.store(false, Ordering::SeqCst);
+        handled.load(Ordering::SeqCst)
+    };
+    let (report, handled_by_then) = tokio::join!(flooded.leave(soon(30)), has_left_the_group);
+    assert!(handled_by_then < BACKLOG, "it left only after {handled_by_then} requests");
+    assert!(report.lost == 0 && handled.load(Ordering::SeqCst) >= BACKLOG, "{report:?}");
 }

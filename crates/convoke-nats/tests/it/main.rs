@@ -17,5 +17,6 @@ mod many_nodes;
 mod overload;
 mod partitions;
 mod permissions;
+mod reply_batches;
 mod requests;
 mod starting;
