@@ -24,9 +24,6 @@ use crate::{
     rounds::Sample,
 };
 
-/// The `max_ack_pending` of a node of Convoke.
-const UNACKNOWLEDGED_MAX: i64 = 256;
-
 /// What the events have beside their content, and what consumers take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Form {
@@ -34,8 +31,8 @@ pub(super) enum Form {
     Bare,
     /// Short ids, by which the server stores each once.
     WithIds,
-    /// The steps of a node of Convoke: each event has a UUID and a subject with its partition and kind, and a consumer takes one kind
-    /// with a bound on what is in flight, and reads the id and the sequence of each.
+    /// The steps of a node of Convoke: each event has a UUID and a subject with its partition and kind, and a consumer takes one kind,
+    /// and reads the id and the sequence of each.
     ByHand,
 }
 
@@ -81,9 +78,7 @@ impl Form {
         let mut config = pull::Config { durable_name: Some(audience.consumer(node)), ..Default::default() }; // explicit ack is its default
         if self == Self::ByHand {
             config.filter_subject = "by-hand.evt.*.bench.happened.v1".to_owned();
-            if audience == Audience::EachNode {
-                config.max_ack_pending = UNACKNOWLEDGED_MAX;
-            }
+            config.max_ack_pending = -1; // pulls limit what is in flight
         }
         let consumer = context.create_consumer_on_stream(config, self.stream()).await?;
         let mut events = consumer.messages().await?;

@@ -7,10 +7,11 @@ use bytes::Bytes;
 use convoke_core::backend::{backoff::Backoff, transport::Settled};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::{UnsettledEvents, checkpoint_batch::CheckpointBatch};
+use super::UnsettledEvents;
 use crate::{connection::ServerConnection, fire::post, work_in_flight::WorkInFlight};
 
-pub(super) const ACK: Bytes = Bytes::from_static(b"+ACK");
+/// Acknowledges a message. The server reads an empty payload as `+ACK`, and has nothing to copy.
+pub(super) const ACK: Bytes = Bytes::new();
 /// Not handled: deliver it again now.
 pub(super) const NAK: Bytes = Bytes::from_static(b"-NAK");
 /// Not for this node: the one it is for may be about to start.
@@ -50,18 +51,6 @@ pub(super) struct EventSettlement {
 }
 
 impl EventSettlement {
-    /// Ends an event whose handlers have returned: after the checkpoint where the consumer has one, else now.
-    pub(super) fn done_after_checkpoint(
-        self,
-        settled: Settled,
-        checkpoint_batch: Option<&Arc<CheckpointBatch>>,
-    ) {
-        match checkpoint_batch {
-            Some(checkpoint_batch) if settled == Settled::Done => checkpoint_batch.add(self),
-            _ => self.done(settled),
-        }
-    }
-
     pub(super) fn done(self, settled: Settled) {
         let counter = match settled {
             Settled::Done => &self.work.finished,

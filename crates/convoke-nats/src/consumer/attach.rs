@@ -177,8 +177,8 @@ impl EventConsumer {
         if self.source == StreamSource::MaxDeliver {
             config[CEILING] = (-1).into(); // what this consumer gives up would be lost
         }
-        if self.in_order() {
-            config[IN_HAND] = (-1).into(); // one node reads it, and has its own bound
+        if self.in_order() || self.resumes() {
+            config[IN_HAND] = (-1).into(); // one node reads this consumer, and limits its own pulls
         }
         config
     }

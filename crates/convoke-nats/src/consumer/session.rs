@@ -28,7 +28,7 @@ use crate::{
     drain::leave,
     fire::{post, post_asking},
     incidents::IncidentKind,
-    inline::InlinePoll,
+    inline::{InlinePoll, ready_messages},
     subjects::StreamSource,
 };
 
@@ -114,9 +114,12 @@ impl EventConsumer {
             tokio::select! {
                 biased;
                 message = session.inline.next(&mut subscriber) => match message {
-                    Some(message) => if let Some(end) = self.heard(message, session, cursor) {
-                        return end;
-                    },
+                    Some(first) => {
+                        let end = self.receive_and_checkpoint(first, &mut subscriber, session, cursor);
+                        if let Some(end) = end {
+                            return end;
+                        }
+                    }
                     None => return SessionEnd::Lost("the connection was closed".into()),
                 },
                 () = &mut leaving => return self.leave(subscriber, session).await,
@@ -192,6 +195,22 @@ impl EventConsumer {
                 drop(post(self.server.link.client(), &ack, None, PROGRESS)); // the next one comes before the time is up
             }
         }
+    }
+
+    /// Takes a message and those that have come behind it, and saves one checkpoint for their events. `Some` when the session
+    /// cannot go on.
+    fn receive_and_checkpoint(
+        &self,
+        first: Message,
+        subscriber: &mut Subscriber,
+        session: &mut ConsumerSession,
+        cursor: &mut ConsumerCursor,
+    ) -> Option<SessionEnd> {
+        let end = ready_messages(first, subscriber).find_map(|message| self.heard(message, session, cursor));
+        if let Some(checkpoint_batch) = &session.checkpoint_batch {
+            checkpoint_batch.start_save();
+        }
+        end
     }
 
     /// A message from the consumer. `Some` when the session cannot go on.

@@ -72,6 +72,7 @@ async fn events_that_are_handled_together_share_one_checkpoint() {
     let handlers = Recorder::settling(move |_| {
         let together = together.clone();
         Box::pin(async move {
+            tokio::task::yield_now().await; // so that the last one ends in a task too
             together.wait().await;
             Settled::Done
         })
@@ -85,6 +86,22 @@ async fn events_that_are_handled_together_share_one_checkpoint() {
     let mut restarted = SavingNode::start(&server, Recorder::new()).await;
     let _pending = restarted.handle(5).await;
     assert_eq!(restarted.handled.texts(), ["5"]);
+}
+
+#[tokio::test]
+async fn events_that_are_handled_without_waiting_share_checkpoints() {
+    const EVENTS: usize = 50;
+    let Some(server) = server("arrived together").await else { return };
+    let before = SavingNode::start(&server, Recorder::new()).await;
+    before.transport.leave(soon(5)).await;
+    publish(&before.transport, PLACED, 0..EVENTS).await;
+    before.transport.close(soon(5)).await;
+
+    let restarted = SavingNode::start(&server, Recorder::new()).await;
+    restarted.handled.has_seen(EVENTS).await;
+    assert_eq!(restarted.transport.leave(soon(1)).await.lost, EVENTS as u64, "each waits for its checkpoint");
+    let checkpoints = restarted.saves.len(); // one for each read from the socket
+    assert!((1..=EVENTS / 2).contains(&checkpoints), "{checkpoints} checkpoints");
 }
 
 #[tokio::test]

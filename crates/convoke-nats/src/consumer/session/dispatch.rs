@@ -221,9 +221,10 @@ impl EventConsumer {
     ) {
         let settle = self.settle(sequence, place, cursor);
         match session.inline.first(received, handle) {
-            FirstPoll::Ready(settled) => {
-                settle.done_after_checkpoint(settled, session.checkpoint_batch.as_ref())
+            FirstPoll::Ready(Settled::Done) if let Some(batch) = &session.checkpoint_batch => {
+                batch.add(settle)
             }
+            FirstPoll::Ready(settled) => settle.done(settled),
             FirstPoll::Panicked(text) => settle.failed(&text),
             FirstPoll::Pending(future) => {
                 let (running, work) = (self.server.work.begin(), Arc::clone(&self.server.work));
@@ -232,7 +233,8 @@ impl EventConsumer {
                     let _running = running;
                     tokio::select! {
                         outcome = caught(future) => match outcome {
-                            Ok(settled) => settle.done_after_checkpoint(settled, checkpoint_batch.as_ref()),
+                            Ok(Settled::Done) if let Some(batch) = &checkpoint_batch => batch.add_and_spawn_save(settle),
+                            Ok(settled) => settle.done(settled),
                             Err(text) => settle.failed(&text),
                         },
                         () = work.cut.cancelled() => settle.cut(),
