@@ -212,6 +212,9 @@ impl NodeCheckpoint {
         node: &NodeShared,
     ) -> Result<RecordedUnit, CommitError> {
         let mut writing = self.turns.lock_for_handler().await;
+        if self.contains_of_epoch(position, handler) {
+            return Err(CommitError::Conflict); // another process has handled it, as a write found out meanwhile
+        }
         let count = rows.len();
         let before = self.add_with_rows(position, handler, rows); // nobody else writes while the lock is held
         loop {
@@ -235,10 +238,15 @@ impl NodeCheckpoint {
     /// Adds what another process has handled for this node, while this one stood still.
     async fn merge_stored(&self, version: &mut Option<u64>, node: &NodeShared) {
         let Ok(Some((bytes, stored))) = node.stores.inbox.load(&self.scope).await else { return };
-        if let Ok(record) = Codec::MessagePack.decode::<CheckpointRecord<'_>>(&bytes, &Limits::default()) {
+        if self.merge_record(&bytes) {
             *version = Some(stored);
-            self.state().merge(record);
         }
+    }
+
+    /// Adds the events of a stored checkpoint to those in memory. `false`: it is unreadable.
+    fn merge_record(&self, bytes: &[u8]) -> bool {
+        let record = Codec::MessagePack.decode::<CheckpointRecord<'_>>(bytes, &Limits::default());
+        record.map(|record| self.state().merge(record)).is_ok()
     }
 
     /// Undoes `add_with_rows` after a failed write.
@@ -317,9 +325,13 @@ impl NodeCheckpoint {
                     }
                     Ok(found) => {
                         warn!(scope, "another process wrote this node's checkpoint");
-                        *version = found.map(|(_, version)| version);
+                        *version = found.as_ref().map(|(_, version)| *version);
                         if !writes.is_empty() {
                             return Err(CommitError::Conflict); // it may have handled this event
+                        }
+                        // The last commit of a killed process can arrive after its successor has read the checkpoint.
+                        if let Some((found, _)) = found {
+                            self.merge_record(&found);
                         }
                         unit.record = record(*version);
                         continue;
