@@ -30,8 +30,10 @@ use live::LiveFeed;
 /// The page asks nobody but its own server. The empty icon is a `data:` address.
 const POLICY: &str = "default-src 'self'; img-src data:; frame-ancestors 'none'";
 
-/// A page at `/dashboard` that shows the whole service: whether somebody must act, the traffic, each handler, the way of a message,
-/// and the dead letters. Made by [`dashboard`], merged into a router.
+/// A web dashboard at `/dashboard` that shows the service's status, traffic, handlers, message history and
+/// dead letters.
+///
+/// Create it with [`dashboard`], and merge it into a router.
 #[derive(Debug, Default)]
 #[must_use = "it is served by a router that it is merged into"]
 pub struct Dashboard {
@@ -39,10 +41,11 @@ pub struct Dashboard {
     hidden: HiddenFields,
 }
 
-/// Serves one page that shows a whole service, from any of its nodes, at `/dashboard`.
+/// Creates a dashboard for the whole service, which any of its nodes can serve at `/dashboard`.
 ///
-/// Whoever reaches the page sees names and figures. Contents of messages and texts of errors are shown only to those who have a token,
-/// see [`Dashboard::allow`]. The page itself needs no token when it is merged after the guards are layered on.
+/// Any client that can reach the page sees names and statistics. Payloads and error messages require a token,
+/// which you set with [`Dashboard::allow`]. If you merge the dashboard after your authentication layers, the
+/// page itself needs no token.
 ///
 /// ```
 /// # use axum::{Router, routing::get};
@@ -57,13 +60,14 @@ pub fn dashboard() -> Dashboard {
 }
 
 impl Dashboard {
-    /// Lets whoever has one of these tokens look into the dead letters, replay and drop them. Each use is a line in the log.
+    /// Allows holders of these tokens to view, replay and drop dead letters. Each use is logged.
     pub fn allow(mut self, tokens: Bearer) -> Self {
         self.bearer = Some(tokens);
         self
     }
 
-    /// Leaves fields of this name, in upper or lower case, out of the messages that are shown, at any depth.
+    /// Removes fields with this name from displayed payloads, at any depth. The name is case-insensitive.
+    #[doc(alias = "redact")]
     pub fn hide(mut self, field: impl Into<String>) -> Self {
         self.hidden.add(field.into());
         self

@@ -3,9 +3,10 @@ use http::{Method, StatusCode, Uri};
 
 use crate::ProblemDetails;
 
-/// Answers paths without a route (404) and methods without one (405) with problem+json.
+/// Returns problem+json for unknown paths (404) and unsupported methods (405).
 ///
-/// Called last, when every route is there: a method is only answered so on routes that exist by then.
+/// Call it after you have added all routes, because the 405 response applies only to routes that already
+/// exist.
 ///
 /// ```
 /// use axum::{Router, routing::get};

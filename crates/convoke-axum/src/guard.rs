@@ -23,7 +23,7 @@ trait RequestCheck: Send + Sync {
     fn check(&self, request: &Request) -> Result<(), ProblemDetails>;
 }
 
-/// A service behind a guard. Made by `Router::layer`.
+/// A service wrapped in a guard, such as authentication or rate limiting. `Router::layer` creates it.
 #[derive(Clone)]
 pub struct Guarded<S> {
     inner: S,
@@ -56,7 +56,7 @@ impl<S: fmt::Debug> fmt::Debug for Guarded<S> {
     }
 }
 
-/// A guard that would protect nothing, or let nobody in. The text says what to change.
+/// An invalid guard configuration, which would admit every request or none. The message includes the fix.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct GuardError(pub(crate) &'static str);

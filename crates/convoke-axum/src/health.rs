@@ -144,14 +144,17 @@ impl LoggedProblems {
     }
 }
 
-/// `/health` for people, `/livez` and `/readyz` for machines. `version` is the app's own; an empty one is not told.
+/// Serves `/health`, `/livez` and `/readyz`. `version` is your app's version, and is omitted if it is empty.
 ///
-/// `/health` lists each dependency, how far the outbox is behind, and who leads the cluster. It is 503 when one that is
-/// needed is away, and `Degraded` when something is wrong that the node goes on with. `/livez` is 200 while the process answers at all. `/readyz` is 200 while the node should
-/// get work, else 503 with what is away. Neither says why: errors may hold addresses and names that are not for
-/// strangers, so they are written to the log.
+/// - `/health` lists each dependency, the outbox lag and the cluster's leader. It returns 503 if a required
+///   dependency is unavailable, and reports `Degraded` if the node is working despite a problem.
+/// - `/livez` returns 200 as long as the process responds.
+/// - `/readyz` returns 200 if the node should receive work. Otherwise it returns 503 and lists the
+///   unavailable dependencies.
 ///
-/// Merged after the guards are layered on, they need no token and count against no limit:
+/// The cause of a problem appears only in the log, because errors may contain internal addresses and names.
+///
+/// Merge these routes after your authentication and rate limit layers, so that probes bypass them:
 ///
 /// ```
 /// # use axum::{Router, routing::get};
@@ -161,6 +164,7 @@ impl LoggedProblems {
 /// let router = orders.layer(bearer(["s3cret"])?).merge(health_routes(env!("CARGO_PKG_VERSION")));
 /// # Ok::<(), convoke_axum::GuardError>(())
 /// ```
+#[doc(alias = "readiness", alias = "liveness")]
 pub fn health_routes<S>(version: impl Into<String>) -> Router<S>
 where
     S: Clone + Send + Sync + 'static,

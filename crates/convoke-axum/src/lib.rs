@@ -1,5 +1,18 @@
-//! Convoke over HTTP: messages as axum routes, errors as problem+json, health, guards, and a server with limits. With the feature
-//! `dashboard`, one page shows a whole service.
+//! HTTP support for Convoke, built on axum. Enable the `axum` feature of `convoke` and use it as
+//! `convoke::http`.
+//!
+//! | To | Use |
+//! |---|---|
+//! | Expose a message as a route | [`command`], [`query`], [`enqueue`], [`command_with`], [`query_with`] |
+//! | Generate an OpenAPI document | [`ApiRouter`], [`openapi_route`] |
+//! | Return problem+json errors | [`ProblemDetails`], [`fallbacks`] |
+//! | Serve health checks | [`health_routes`] |
+//! | Authenticate and rate-limit clients | [`bearer`], [`rate_limit`] |
+//! | Serve with timeouts and graceful shutdown | [`serve_node`], [`serve`], [`ServeConfig`] |
+//! | Reach the leader | [`redirect_to_leader`], [`HttpForwarder`] |
+//! | Serve the dashboard | `dashboard`, with the feature of the same name |
+//!
+//! # Example
 //!
 //! ```
 //! use axum::{Router, extract::Path, routing::{get, post}};

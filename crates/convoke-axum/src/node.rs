@@ -6,7 +6,9 @@ use tokio::{net::TcpListener, sync::watch, task::JoinHandle};
 
 use crate::{Drained, ServeConfig, ServeError, serve};
 
-/// A node and its HTTP server, which stop as one. Dropping it abandons the node; requests over HTTP are finished.
+/// A node and its HTTP server, which shut down together.
+///
+/// If you drop it, the node stops immediately, and in-flight HTTP requests are finished.
 #[derive(Debug)]
 #[must_use = "the node is abandoned when this is dropped"]
 pub struct ServedNode {
@@ -16,7 +18,7 @@ pub struct ServedNode {
     serving: JoinHandle<Result<Drained, ServeError>>,
 }
 
-/// What became of the work in flight when a node and its HTTP server stopped.
+/// A summary of the in-flight work when a node and its HTTP server shut down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StopReport {
@@ -26,7 +28,8 @@ pub struct StopReport {
     pub node: LeaveReport,
 }
 
-/// Serves a router in front of a node, as [`serve`] does: the way to a stop that loses no request.
+/// Serves a router like [`serve`], and ties the server to a node so that both shut down without losing a
+/// request.
 ///
 /// ```standalone_crate
 /// # #[tokio::main(flavor = "current_thread")]
@@ -46,7 +49,8 @@ pub struct StopReport {
 /// ```
 ///
 /// # Errors
-/// When the operating system does not know where the listener listens.
+/// Returns an error if the listener's local address cannot be determined.
+#[doc(alias = "graceful shutdown")]
 pub fn serve_node(
     node: Node,
     listener: TcpListener,
@@ -74,11 +78,13 @@ impl ServedNode {
         &self.node
     }
 
-    /// Runs until the future ends, then stops in order: readiness, after `drain_delay` no new connection, the requests
-    /// in flight, the node.
+    /// Runs until `shutdown` completes, and then shuts down gracefully.
+    ///
+    /// The node first reports that it is not ready. After `drain_delay`, the server stops accepting
+    /// connections and finishes its in-flight requests. Then the node stops.
     ///
     /// # Errors
-    /// What failed for good.
+    /// Returns an error after a permanent failure.
     pub async fn run_until(self, shutdown: impl Future<Output = ()>) -> Result<StopReport, Error> {
         let Self { node, stop, mut serving, .. } = self;
         let id = node.id().to_owned();

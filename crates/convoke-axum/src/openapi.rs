@@ -13,11 +13,11 @@ use serde_json::Value;
 
 use crate::route::{Route, RouteOperation, Source};
 
-/// A router that knows which messages its routes take, and describes them as OpenAPI.
+/// A router that records the messages of its routes and generates an OpenAPI document from them.
 ///
-/// It takes the routes that [`command`](crate::command), [`query`](crate::query) and their like make; what else a service serves
-/// goes into the [`Router`] that it becomes. With the feature `schemars` of `convoke`, messages and replies that derive
-/// `schemars::JsonSchema` have their schemas in the document.
+/// It accepts routes created by [`command`](crate::command), [`query`](crate::query) and the related
+/// functions. To add other routes, convert it into a [`Router`]. With the `schemars` feature of `convoke`,
+/// the document includes the schemas of messages and replies that derive `schemars::JsonSchema`.
 ///
 /// ```
 /// use axum::{Router, extract::Path, routing::get};
@@ -44,6 +44,7 @@ use crate::route::{Route, RouteOperation, Source};
 ///
 /// let router: Router<Mediator> = Router::from(api).route("/motd", get(|| async { "Hello" })).merge(openapi_route(&openapi));
 /// ```
+#[doc(alias = "swagger")]
 #[derive(Debug)]
 pub struct ApiRouter<S = Mediator> {
     router: Router<S>,
@@ -72,7 +73,7 @@ where
     S: Clone + Send + Sync + 'static,
     Mediator: FromRef<S>,
 {
-    /// A router without routes.
+    /// Creates a router without routes.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -125,7 +126,8 @@ where
         self
     }
 
-    /// The OpenAPI document of the routes so far. Add to it what these routes do not know: other routes, servers, security schemes.
+    /// Returns the OpenAPI document for the routes added so far. You can then add other routes, servers and
+    /// security schemes to it.
     #[must_use]
     pub fn openapi(&self, title: &str, version: &str) -> Value {
         document::document(&self.operations, title, version)

@@ -12,8 +12,10 @@ const ADVICE: &str = "this node does not lead: follow the redirect, with curl by
 /// Seconds after which a leader may be there: an election takes less.
 const RETRY_AFTER_SECONDS: u64 = 1;
 
-/// Sends whoever wants to change something to the node that leads: 307 with its URL, path and query as they came, before the
-/// body is read; 503 while nobody leads. `None`: this node leads, or the method changes nothing.
+/// Redirects a write request to the leader, without reading its body.
+///
+/// Returns a 307 response with the leader's URL and the original path and query, or a 503 response if there
+/// is no leader. Returns `None` if this node is the leader or the method is read-only.
 ///
 /// ```
 /// use axum::{Router, extract::{Request, State}, middleware::{Next, from_fn_with_state}, response::Response, routing::put};

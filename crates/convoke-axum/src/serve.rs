@@ -39,14 +39,16 @@ use eviction::{BodyMemory, ConnectionPlaces};
 /// Connections beyond the limit that wait for the places of those that are being closed.
 const ARRIVALS_MAX: usize = 128;
 
-/// Serves a router over HTTP/1.1, with a deadline on everything a client can hold up.
+/// Serves a router over HTTP/1.1, with a timeout on every step that a client can delay.
 ///
-/// `axum::serve` has no timer: a head that is never finished stays open for ever. Here heads, bodies,
-/// handlers, responses and idle connections all have their time, bytes and connections are counted, and a
-/// shutdown lets the requests in flight finish. A handler finds its client's address as
-/// `axum::extract::ConnectInfo<SocketAddr>`; one that panics costs its caller a 500.
+/// `axum::serve` has no timeouts, so a client that never finishes its headers keeps a connection open
+/// forever. This server has timeouts for headers, bodies, handlers, responses and idle connections. It also
+/// limits bytes and connections, and supports graceful shutdown.
 ///
-/// Nothing happens until the [`Serving`] is awaited. Dropping its future closes every connection.
+/// Handlers can extract the client's address as `axum::extract::ConnectInfo<SocketAddr>`. If a handler
+/// panics, the client gets a 500 response.
+///
+/// The server starts when you await the returned [`Serving`]. Dropping that future closes every connection.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -77,18 +79,20 @@ pub struct Serving {
 }
 
 impl Serving {
-    /// The address the server listens on.
+    /// Returns the address that the server listens on.
     ///
     /// # Errors
-    ///
-    /// When the operating system does not know it.
+    /// Returns an error if the operating system cannot report the address.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
     }
 
-    /// Ends the server when `shutdown` is ready. For `drain_delay` everything is answered as before, and each answer
-    /// closes its connection. Then: no new connections, idle ones are closed at once, requests in flight have
-    /// `drain_timeout` to finish.
+    /// Shuts the server down gracefully when `shutdown` completes.
+    ///
+    /// For `drain_delay`, the server keeps serving, and closes each connection after its response. It then
+    /// stops accepting connections and closes the idle ones. In-flight requests have `drain_timeout` to
+    /// finish.
+    #[doc(alias = "graceful shutdown")]
     pub fn graceful<F>(mut self, shutdown: F) -> Self
     where
         F: Future<Output = ()> + Send + 'static,

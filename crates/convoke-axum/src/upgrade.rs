@@ -13,11 +13,13 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Hands connections over that ask for another protocol than HTTP: a `GET` with `Upgrade: <protocol>` is answered
-/// with `101`, and from then on the connection is `serve`'s, until that returns. Others are answered `426`.
+/// Creates a route that upgrades HTTP connections to another protocol.
 ///
-/// The server counts such a connection until it ends, and a shutdown waits for it as long as for a request: end it
-/// first. Who may have one is for `serve` to find out.
+/// A `GET` request with `Upgrade: <protocol>` gets a `101` response. `serve` then owns the connection until
+/// it returns. Other requests get a `426` response. `serve` is responsible for authenticating the client.
+///
+/// An upgraded connection counts toward the server's connection limit. A shutdown waits for it as it does for
+/// a request, so close it first.
 ///
 /// ```
 /// use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -68,7 +70,7 @@ fn answer(status: StatusCode, protocol: &'static str) -> Response {
     (status, headers).into_response()
 }
 
-/// A connection that speaks HTTP no more.
+/// A connection that was upgraded from HTTP to another protocol.
 #[derive(Debug)]
 pub struct Upgraded {
     stream: TokioIo<hyper::upgrade::Upgraded>,
@@ -76,7 +78,8 @@ pub struct Upgraded {
 }
 
 impl Upgraded {
-    /// The address of whoever called. `None` behind a server that does not tell it, unlike [`serve`](crate::serve).
+    /// Returns the client's address, or `None` if the server does not provide it. [`serve`](crate::serve)
+    /// always does.
     #[must_use]
     pub fn peer(&self) -> Option<SocketAddr> {
         self.peer

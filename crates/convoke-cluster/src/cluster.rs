@@ -35,9 +35,12 @@ use measure::ClusterGauges;
 
 pub use manage::{MemberInfo, Role};
 
-/// A node of a cluster, within this process. Clones are the same node; it ends with the last of them.
+/// A handle to this process's member of a Raft cluster. Clones share the member, which stops when the last
+/// clone is dropped.
 ///
-/// It finds its place in the background: whatever needs a leader waits for one until its deadline.
+/// The member joins or bootstraps the cluster in the background. Calls that need a leader wait for one until
+/// their deadline.
+#[doc(alias = "raft", alias = "consensus")]
 pub struct Cluster<M: StateMachine = crate::kv::Machine> {
     inner: Arc<ClusterInner>,
     machine: PhantomData<fn() -> M>,
@@ -66,37 +69,43 @@ impl<M: StateMachine> Cluster<M> {
         Self { inner, machine: PhantomData }
     }
 
-    /// This node's number, once it has its place.
+    /// Returns this node's member ID, once it has joined the cluster.
     #[must_use]
     pub fn node_id(&self) -> Option<NodeId> {
         self.inner.running().map(|node| node.id())
     }
 
-    /// The address at which other members reach this node. A port that was asked for as 0 is known here.
+    /// Returns the address on which this node listens for other members. Use it to find the actual port if
+    /// you configured port 0.
     #[must_use]
     pub fn listens(&self) -> Option<SocketAddr> {
         self.inner.listens
     }
 
-    /// Reads this node's copy of the state, as it is: see [`barrier`](Self::barrier) for one that is fresh. Commands wait
-    /// meanwhile, so be quick.
+    /// Reads this node's replica of the state, which may be stale. Call [`barrier`](Self::barrier) first for
+    /// a fresh read.
+    ///
+    /// Keep the closure short, because it blocks commands from being applied.
     pub fn read<T>(&self, read: impl FnOnce(&M) -> T) -> T {
         read(self.inner.system.read().unwrap_or_else(std::sync::PoisonError::into_inner).machine())
     }
 
-    /// After this, [`read`](Self::read) is of this consistency.
+    /// Waits until a following [`read`](Self::read) has this consistency.
     ///
     /// # Errors
-    /// When no leader confirmed it before the deadline.
+    /// Returns an error if no leader confirms the read before the deadline.
+    #[doc(alias = "read index")]
     pub async fn barrier(&self, consistency: Consistency, deadline: Instant) -> Result<(), Error> {
         ProposeCommands::barrier(&*self.inner, consistency, deadline).await
     }
 
-    /// Applies a command to the state machine, once, on all members, and says what it answered here or at the leader.
-    /// Works on every node: a follower takes it to the leader.
+    /// Replicates a command, applies it once on every member, and returns the state machine's result.
+    ///
+    /// You can call it on any node. A follower forwards the command to the leader.
     ///
     /// # Errors
-    /// By the deadline; [`Error::executed`] says whether it may have been applied.
+    /// Returns an error no later than the deadline. [`Error::executed`] reports whether the command may have
+    /// been applied.
     pub async fn propose(
         &self,
         command: impl Into<bytes::Bytes>,
@@ -107,7 +116,7 @@ impl<M: StateMachine> Cluster<M> {
         Ok(applied.answer)
     }
 
-    /// The index of what was applied on this node last. Grows with each command.
+    /// Returns a receiver for the last log index applied on this node. The index increases with each command.
     #[must_use]
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.inner.applied.clone()

@@ -14,7 +14,7 @@ pub use timing::Timing;
 
 use crate::{Consistency, Member, NodeId, PeerTls, Secret};
 
-/// How a node takes part in a cluster.
+/// The configuration of a cluster member.
 ///
 /// ```
 /// use convoke_cluster::{Config, Member, Timing};
@@ -31,73 +31,78 @@ use crate::{Consistency, Member, NodeId, PeerTls, Secret};
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Config {
-    /// The cluster's name. Nodes of another name are refused, and so are those of another cluster of this name. Default:
-    /// `convoke`.
+    /// The cluster's name. Nodes with a different name are rejected, as are nodes of another cluster with the
+    /// same name. Default: `convoke`.
     pub cluster: String,
-    /// The name of this node. Default: its name among the founders, else `listen`.
+    /// This node's name. Default: its name in `founders`, or else `listen`.
     pub node: Option<String>,
-    /// The number of this node among the founders. One that joins later is given its number, and one that has a state keeps
-    /// the number that stands on its disk.
+    /// This node's ID among the initial members. A node that joins later is assigned an ID, and a node with
+    /// stored state keeps its stored ID.
     pub node_id: Option<NodeId>,
-    /// `host:port` where other members are heard. Port 0 takes a free one.
+    /// The `host:port` on which to listen for other members. Port 0 picks a free port.
     pub listen: String,
-    /// `host:port` where other members reach this node, when it is not `listen`: in a container, say.
+    /// The `host:port` at which other members reach this node, if it differs from `listen`, as in a
+    /// container.
     pub advertise: Option<String>,
-    /// The base URL of this node's HTTP server, for whoever is sent to the leader.
+    /// The base URL of this node's HTTP server, for redirects to the leader.
     pub http: Option<String>,
-    /// The members the cluster begins with, the same on each of them. Read once, when there is no state yet. The one with
-    /// the lowest number has to be there then. One that is alone listens for a moment whether there is a cluster already.
+    /// The initial members, which must be the same on each of them. They are read only if the node has no
+    /// state yet. The member with the lowest ID must be running at bootstrap. A sole initial member first
+    /// listens briefly for an existing cluster.
+    #[doc(alias = "bootstrap", alias = "initial members")]
     pub founders: BTreeMap<NodeId, Member>,
-    /// Where members of the cluster listen that this node wants to join. Without founders and without these, the node waits
-    /// until a member [adds](crate::Cluster::add_voter) it.
+    /// The addresses of members of an existing cluster to join. If there are neither initial members nor
+    /// addresses, the node waits until a member [adds](crate::Cluster::add_voter) it.
     pub join: Vec<String>,
-    /// Whether this node, while it has no state, asks to be added itself: as a new member, or in the place of the one of its
-    /// name or address that lost its state. One that was removed comes back at its next start, when it has
-    /// [`join`](Self::join). Default: false.
+    /// Whether a node without state asks the cluster to add it. It joins as a new member, or replaces a
+    /// member with the same name or address that lost its state. A removed node rejoins at its next start if
+    /// it has [`join`](Self::join) addresses. Default: false.
     pub auto_join: bool,
-    /// What all members know and nobody else does, to tell members from others. Default: none.
+    /// The shared secret that authenticates members. Default: none.
     pub secret: Option<Secret>,
     /// TLS between members. Default: none.
     pub tls: Option<PeerTls>,
-    /// Whether members are reached through their HTTP servers, which hand connections over to
-    /// [`Cluster::serve_upgraded`](crate::Cluster::serve_upgraded), instead of a port of the cluster's own. Without a secret and
-    /// without TLS they may come from this machine alone.
-    /// Default: false.
+    /// Whether members connect through their HTTP servers instead of a dedicated port. The servers pass the
+    /// connections to [`Cluster::serve_upgraded`](crate::Cluster::serve_upgraded). Without a secret or TLS,
+    /// only local connections are accepted. Default: false.
     pub upgraded: bool,
-    /// How fast a lost leader is noticed.
+    /// The heartbeat interval and election timeouts.
     pub timing: Timing,
-    /// Where log and snapshots are kept. Default: nowhere, which is for tests and for what may be lost.
+    /// The directory for the log and snapshots. Without one, the state is only in memory, which suits tests
+    /// and disposable data. Default: none.
     pub path: Option<PathBuf>,
-    /// The folders of stopped members of a cluster whose majority is lost for good. A new cluster, with this node as its
-    /// only founder, begins with what the best of them has, and refuses the members of the lost one. What others had acknowledged behind
-    /// that is lost. Passed over once [`path`](Self::path) holds a state. Default: none.
+    /// The data directories of the stopped survivors of a cluster that permanently lost its majority. This
+    /// node bootstraps a new cluster from the most complete one, and rejects members of the old cluster.
+    /// Writes that only other members had are lost. It is ignored once [`path`](Self::path) holds state.
+    /// Default: none.
     pub recover_from: Vec<PathBuf>,
-    /// When an entry of the log counts as kept. Default: when it is synced.
+    /// When a log entry counts as stored. Default: when it is synced.
     pub durability: Durability,
-    /// How fresh reads are that do not say. Default: linearizable.
+    /// The consistency of reads that do not specify one. Default: linearizable.
     pub consistency: Consistency,
-    /// How long a leader's lease lasts, at most as long as the election timeout allows, which is the default.
+    /// The duration of the leader's lease. It cannot exceed the maximum election timeout. Default: the
+    /// maximum election timeout.
     pub lease: Option<Duration>,
-    /// Whether this node takes proposals to the leader, instead of refusing them. Default: true.
+    /// Whether a follower forwards proposals to the leader instead of rejecting them. Default: true.
     pub forward: bool,
-    /// How long a proposal or a read waits that has no deadline of its own. Default: 5 s.
+    /// The timeout of proposals and reads that have no deadline. Default: 5 s.
     pub forward_timeout: Duration,
-    /// The bytes of one command. Default: 1 MiB.
+    /// The maximum size of one command. Default: 1 MiB.
     pub command_bytes_max: usize,
-    /// The proposals of this node under way at once. Default: 16,384.
+    /// The maximum number of in-flight proposals from this node. Default: 16,384.
     pub proposals_max: usize,
-    /// A snapshot is made after so many entries, and as many again are kept for members that are behind.
-    /// Default: 50,000.
+    /// The number of log entries between snapshots. The same number of older entries is kept for lagging
+    /// members. Default: 50,000.
     pub snapshot_every: u64,
-    /// The bytes that the entries of the log may take. Beyond, a snapshot is made as well, and the oldest entries go.
-    /// Default: 64 MiB.
+    /// The maximum size of the log's entries. Exceeding it also triggers a snapshot, and the oldest entries
+    /// are purged. Default: 64 MiB.
     pub log_bytes_max: u64,
-    /// How long a node that stops tries to give leadership away. Default: 2 s.
+    /// How long a stopping leader tries to transfer leadership. Default: 2 s.
     pub leave_timeout: Duration,
 }
 
 impl Config {
-    /// A node that is heard at this `host:port`, alone in memory until the rest is said.
+    /// Creates the configuration of a single in-memory node that listens on this `host:port`.
     #[must_use]
     pub fn new(listen: impl Into<String>) -> Self {
         Self {
@@ -178,14 +183,14 @@ impl Config {
         self
     }
 
-    /// Adds one of the [`founders`](Self::founders).
+    /// Adds an initial member to [`founders`](Self::founders).
     #[must_use]
     pub fn founder(mut self, id: NodeId, member: Member) -> Self {
         self.founders.insert(id, member);
         self
     }
 
-    /// Adds where a member of the cluster listens, to [`join`](Self::join) it.
+    /// Adds the address of an existing member to [`join`](Self::join).
     #[must_use]
     pub fn join(mut self, address: impl Into<String>) -> Self {
         self.join.push(address.into());
@@ -232,21 +237,21 @@ impl Config {
         self
     }
 
-    /// Keeps log and snapshots in this directory.
+    /// Stores the log and snapshots in this directory.
     #[must_use]
     pub fn persistent(mut self, path: impl Into<PathBuf>) -> Self {
         self.path = Some(path.into());
         self
     }
 
-    /// Keeps nothing when the process ends. The node then comes back as a new member only.
+    /// Keeps all state in memory. After a restart, the node can rejoin only as a new member.
     #[must_use]
     pub fn in_memory(mut self) -> Self {
         self.path = None;
         self
     }
 
-    /// Adds the folder of a survivor, to [recover from](Self::recover_from).
+    /// Adds a survivor's data directory to [`recover_from`](Self::recover_from).
     #[must_use]
     pub fn recover_from(mut self, folder: impl Into<PathBuf>) -> Self {
         self.recover_from.push(folder.into());

@@ -7,16 +7,17 @@ use crate::{
     engine::types::{AppliedProposal, ProposalOp},
 };
 
-/// The freshness of a read.
+/// The consistency level of a read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub enum Consistency {
-    /// Sees everything that was acknowledged before the read began, on any node. Costs one round to a majority.
+    /// The read sees every write that was acknowledged before it started, on any node. It costs one round
+    /// trip to a majority.
     #[default]
     Linearizable,
-    /// As [`Linearizable`](Self::Linearizable), without the round while the leader's lease holds. Relies on clocks
-    /// that run at about the same speed; when the lease is over, the round is made.
+    /// Like [`Linearizable`](Self::Linearizable), but skips the round trip while the leader's lease is valid.
+    /// This assumes that the members' clocks run at about the same rate.
     Lease,
-    /// The state that this node has. May be old, and costs nothing.
+    /// The read returns this node's local state immediately. It may be stale.
     Eventual,
 }
 

@@ -3,61 +3,61 @@ use std::fmt;
 use convoke_core::{BoxError, Executed};
 use serde::{Deserialize, Serialize};
 
-/// The cluster could not do what it was asked.
+/// An error from a cluster operation.
 ///
-/// The text is a sentence for a person, [`kind`](Self::kind) is for programs, and [`executed`](Self::executed) says
-/// whether asking again is safe.
+/// Branch on [`kind`](Self::kind), and check [`executed`](Self::executed) before you retry. The message is
+/// meant for people.
 pub struct Error {
     kind: ErrorKind,
     message: String,
     source: Option<BoxError>,
 }
 
-/// The kind of an error, for callers that branch on it.
+/// The kind of an [`Error`](struct@Error).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// No leader was found before the deadline. Nothing was done.
+    /// No leader was found before the deadline. The operation was not applied.
     NoLeader,
-    /// The leader did not hear from a majority before the deadline. Nothing was done.
+    /// The leader could not reach a majority before the deadline. The operation was not applied.
     NoQuorum,
-    /// Only the leader does this, and this node is not the leader. Nothing was done.
+    /// The operation requires the leader, and this node is not the leader. It was not applied.
     NotLeader,
-    /// No answer before the deadline. It may have been done, or may still be.
+    /// No response arrived before the deadline. The operation may have been applied, or may still be.
     TimedOut,
-    /// The proposal is so old that the cluster no longer knows whether it was done.
+    /// The proposal is so old that the cluster no longer knows whether it was applied.
     Forgotten,
-    /// More bytes than one entry of the log takes. Nothing was done.
+    /// The command is too large for one log entry. It was not applied.
     TooLarge {
-        /// The number of bytes.
+        /// The actual size in bytes.
         bytes: u64,
-        /// The most bytes that are allowed.
+        /// The maximum size in bytes.
         bytes_max: u64,
     },
-    /// More is under way than the node takes. Nothing was done.
+    /// The node has too many operations in flight. The operation was not applied.
     Overloaded,
-    /// The cluster refuses: the text says why. Nothing was done, and the same request will be refused again.
+    /// The cluster rejected the operation, and the message gives the reason. Retrying cannot help.
     Refused,
-    /// This node was removed from the cluster: it is no member any more. Nothing was done.
+    /// This node was removed from the cluster. The operation was not applied.
     Removed,
-    /// There is no room: something must be deleted first. Nothing was done.
+    /// The store is full, so delete something first. The operation was not applied.
     Full,
-    /// Somebody else held the lock until the deadline. Nothing was done.
+    /// Another owner held the lock until the deadline.
     Held,
-    /// The lock is no longer held: its lease ended before it was renewed. Nothing was done.
+    /// The lock's lease expired before it was renewed. The operation was not applied.
     Lost,
-    /// Somebody came before with a newer fence. Nothing was done.
+    /// A newer fencing token has already been used. The operation was not applied.
     Fenced {
-        /// The newest fence that was seen.
+        /// The newest fencing token seen.
         newest: u64,
     },
-    /// Another node could not be reached. Nothing was done.
+    /// Another node was unreachable. The operation was not applied.
     Unavailable,
-    /// This node stopped. What was under way may have been done.
+    /// This node stopped. An in-flight operation may have been applied.
     Stopped,
-    /// The configuration is wrong: the text names each key and its remedy.
+    /// The configuration is invalid. The message names each key and its fix.
     Config,
-    /// The disk failed, or holds what is not ours. The node does not go on.
+    /// The disk failed, or holds data that this node did not write. The node stops.
     Storage,
 }
 
@@ -147,14 +147,15 @@ impl Error {
         self
     }
 
-    /// The kind of the error, for callers that branch on it.
+    /// Returns the kind of this error.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         self.kind
     }
 
-    /// Returns whether the request was carried out. After [`Executed::No`], asking again is safe; a proposal that is
-    /// repeated through the same client is applied once in any case.
+    /// Returns whether the operation was applied. After [`Executed::No`], it is safe to retry.
+    ///
+    /// A proposal that is retried through the same client is always applied only once.
     #[must_use]
     pub fn executed(&self) -> Executed {
         match self.kind {

@@ -1,7 +1,7 @@
-//! A replicated key-value store: bytes to bytes, with versions, lifetimes, compare-and-swap, scans and watches.
+//! A replicated key-value store for bytes, with versions, TTLs, compare-and-swap, scans and watches.
 //!
-//! Every write goes through the log and is applied once, also when it is repeated after a change of leaders. A read
-//! is of the node's own copy, after as much waiting as its [`Consistency`](crate::Consistency) asks for.
+//! Every write goes through the Raft log and is applied once, even if it is retried after a leader change.
+//! Reads use the local replica, after waiting as long as their [`Consistency`](crate::Consistency) requires.
 
 mod client;
 mod fenced;

@@ -1,7 +1,26 @@
-//! Convoke's cluster, embedded in the service: who leads, locks, and a replicated state.
+//! A Raft cluster embedded in your service: leader election, distributed locks and replicated state, without
+//! an external server.
 //!
-//! The consensus is [openraft](https://docs.rs/openraft)'s, behind types of our own; what is here is everything
-//! around it: the log on disk, the wire between members, the replicated state, and what services ask of a cluster.
+//! Enable the `cluster` feature of `convoke` and use this crate as `convoke::cluster`.
+//!
+//! ```no_run
+//! # async fn start() -> Result<(), convoke_cluster::Error> {
+//! use convoke_cluster::{Cluster, Config};
+//!
+//! let cluster = Cluster::start(Config::from_file_and_env("node1.toml")?).await?;
+//! cluster.kv().put("greeting", "hello").await?;
+//! let app = convoke_core::App::new("orders").cluster(cluster); // enables leader handlers and singletons
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! - [`Cluster`] is the handle to this node, and [`Config`] lists the members.
+//! - [`kv`] is a replicated key-value store.
+//! - [`locks`] provides distributed locks with fencing tokens.
+//! - [`StateMachine`] lets you replicate custom state.
+//!
+//! Consensus is implemented by [openraft](https://docs.rs/openraft), whose types do not appear in this API.
+//! This crate adds the on-disk log, the network protocol and the state machines.
 
 mod ask;
 mod cluster;

@@ -1,9 +1,9 @@
-//! Locks that the cluster keeps: leases with a queue and a fence.
+//! Distributed locks with leases, a wait queue and fencing tokens.
 //!
-//! A lock is held for as long as it is renewed in time, whoever leads. That is as much as a lock over a network can
-//! be: a process that stood still may believe for a moment that it holds what another one got meanwhile. So every
-//! holder has a [`fence`](Guard::fence), larger than those of all holders before, and a store that compares it refuses
-//! who comes too late: [`Guard::fenced_write`].
+//! A lock stays held as long as it is renewed in time, even across leader changes. As with any distributed
+//! lock, a paused process may briefly believe that it still holds a lock that another process has taken. Each
+//! holder therefore has a [`fence`](Guard::fence) that is greater than those of all earlier holders. Use
+//! [`Guard::fenced_write`] to have a store reject stale holders.
 
 mod attempt;
 mod fenced;

@@ -2,37 +2,42 @@ use std::io::{self, Read, Write};
 
 use bytes::Bytes;
 
-/// A state of which every member of a cluster keeps a copy.
+/// State that is replicated on every member of a cluster.
 ///
-/// All members apply the same commands in the same order, so `apply` may depend on nothing but the state, the
-/// command and [`At`]: no clock, no random numbers, no order of a `HashMap`, no disk.
+/// All members apply the same commands in the same order, so `apply` must be deterministic. It may depend
+/// only on the state, the command and [`At`]. Do not use clocks, random numbers, `HashMap` iteration order or
+/// the disk.
 ///
-/// The key-value store [`kv`](crate::kv) is one; an application replaces it with its own.
+/// The default state machine is the key-value store in [`kv`](crate::kv). A custom one replaces it.
 pub trait StateMachine: Send + Sync + 'static {
-    /// A picture of the state that later commands do not change.
+    /// An immutable snapshot of the state.
     type Image: Image;
 
-    /// Applies one command and says what its caller is told. What cannot be read is an answer too: there is no way
-    /// to refuse what was committed.
+    /// Applies one command, and returns the result for its caller.
+    ///
+    /// A committed command cannot be rejected. If the command is malformed, encode that in the result.
     fn apply(&mut self, at: At, command: &[u8]) -> Bytes;
 
-    /// Time passes without a command. The place for what ends by itself: bounded work, and what is left over waits
+    /// Advances time without a command. Use it to expire data. Limit the work per call, and leave the rest
     /// for the next call.
     fn tick(&mut self, _at: At) {}
 
-    /// The time at which [`tick`](Self::tick) has something to do, in the milliseconds of [`At::steady_ms`]. The leader
-    /// lets it come then.
+    /// Returns when [`tick`](Self::tick) next has work to do, on the clock of [`At::steady_ms`]. The leader
+    /// proposes a tick at that time.
     fn next_expiry_ms(&self) -> Option<u64> {
         None
     }
 
-    /// A picture of the state as it is now. Called between two commands, so it must be cheap: share, do not copy.
+    /// Returns a snapshot of the current state. It is called between two commands, so it must be cheap. Share
+    /// data instead of copying it.
+    #[doc(alias = "snapshot")]
     fn image(&self) -> Self::Image;
 
-    /// A state to restore an image into while this one is still read. What belongs to the node and not to the cluster
-    /// goes with it, as to whoever watches. Cheap, and what it holds is replaced by the image.
+    /// Returns a spare instance into which a snapshot can be restored while this one still serves reads.
     ///
-    /// `None`, the default: this one is restored in place, and whoever reads it waits for as long as that takes.
+    /// It must be cheap to create, and its replicated contents are replaced by the snapshot. Carry over any
+    /// node-local parts, such as watchers. The default returns `None`, so the snapshot is restored in place
+    /// and reads wait until that is done.
     fn aside(&self) -> Option<Self>
     where
         Self: Sized,
@@ -40,34 +45,35 @@ pub trait StateMachine: Send + Sync + 'static {
         None
     }
 
-    /// Becomes the state that [`Image::write`] wrote.
+    /// Replaces the state with a snapshot written by [`Image::write`].
     ///
     /// # Errors
-    /// What cannot be read. The node then stops: its state is unknown.
+    /// Returns an error if the snapshot cannot be read. The node then stops, because its state is unknown.
     fn restore(&mut self, image: &mut dyn Read) -> io::Result<()>;
 }
 
-/// A picture of a state, written to disk away from the path of commands.
+/// A snapshot of a state machine. It is written to disk without blocking commands.
+#[doc(alias = "snapshot")]
 pub trait Image: Send + 'static {
-    /// Writes it whole.
+    /// Writes the whole snapshot.
     ///
     /// # Errors
-    /// What the writer says.
+    /// Returns the writer's error.
     fn write(&self, to: &mut dyn Write) -> io::Result<()>;
 }
 
-/// The place of a command in the log, the same on every member.
+/// The log position and time of a command, which are the same on every member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct At {
-    /// The index of the command. Grows with every command.
+    /// The command's log index, which increases with every command.
     pub index: u64,
     /// The term of the leader that wrote it.
     pub term: u64,
-    /// The leader's wall clock when it wrote it, in milliseconds since 1970. Never goes back from one command to
-    /// the next, whatever the leaders' clocks do. A date; for lifetimes there is [`steady_ms`](Self::steady_ms).
+    /// The leader's wall-clock time, in milliseconds since 1970. It never decreases between commands,
+    /// regardless of the leaders' clocks. Use it for dates, and [`steady_ms`](Self::steady_ms) for TTLs.
     pub time_ms: u64,
-    /// Milliseconds that have passed, as far as the log knows: the same on every member, and never more than have
-    /// really passed. Leaders whose clocks differ do not make it jump; where one follows another it stands still for
-    /// as long as nothing is written. No date.
+    /// The log's monotonic clock, in milliseconds. It is the same on every member and never runs ahead of
+    /// real time. It does not jump if leaders' clocks differ, and it pauses during a leader change until the
+    /// next write. It is not a date.
     pub steady_ms: u64,
 }

@@ -1,18 +1,18 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// The number of a node in its cluster. Never used again once its node was removed: two nodes under one number
-/// could make two majorities.
+/// The ID of a cluster member. A removed member's ID is never reused, because two nodes with one ID could
+/// form two majorities.
 pub type NodeId = u64;
 
-/// The names and addresses of a node of the cluster.
+/// The name and addresses of a cluster member.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// The name of its node, as in [`App::node`](convoke_core::App::node). A name may come back under a new number.
+    /// The node's name, as in [`App::node`](convoke_core::App::node). A name can be reused with a new ID.
     pub name: String,
-    /// `host:port` of its Raft listener.
+    /// The `host:port` of the node's Raft listener.
     pub raft: String,
-    /// The base URL of its HTTP server, when it has one, such as `http://10.0.0.1:8081`.
+    /// The base URL of the node's HTTP server, if it has one, such as `http://10.0.0.1:8081`.
     pub http: Option<String>,
     /// The name that its disk was given when it first took part. A node that comes with another one has forgotten how
     /// it voted.
@@ -29,7 +29,7 @@ pub(crate) struct Promotion {
 }
 
 impl Member {
-    /// A node of this name that listens at this `host:port`.
+    /// Creates a member with this name and Raft address (`host:port`).
     #[must_use]
     pub fn new(name: impl Into<String>, raft: impl Into<String>) -> Self {
         Self { name: name.into(), raft: raft.into(), ..Self::default() }
@@ -40,7 +40,7 @@ impl Member {
         Self { promotion: Some(promotion), ..self }
     }
 
-    /// With this base URL of its HTTP server.
+    /// Sets the base URL of the member's HTTP server.
     #[must_use]
     pub fn http(mut self, url: impl Into<String>) -> Self {
         self.http = Some(url.into());

@@ -8,74 +8,75 @@ use crate::NodeId;
 pub(crate) use export::export;
 pub(crate) use kv::{KvMetrics, KvOperation};
 
-/// The measurements of a node of a cluster, at one moment. The counts begin with the node.
+/// A snapshot of a cluster node's metrics. Counters start when the node starts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Metrics {
-    /// The node's number, once it has its place.
+    /// The node's member ID, once it has joined the cluster.
     pub node_id: Option<NodeId>,
-    /// The id of its cluster: the same on all members of one, and on those of no other.
+    /// The cluster's unique ID, which all its members share.
     pub cluster_id: Option<uuid::Uuid>,
-    /// The standing of the node in its cluster.
+    /// The node's Raft state.
     pub standing: Standing,
-    /// The latest term it knows.
+    /// The latest term that the node knows.
     pub term: u64,
     /// The leader, as far as the node knows.
     pub leader: Option<NodeId>,
-    /// Changes of leaders it has seen.
+    /// The number of leader changes that the node has seen.
     pub leader_changes: u64,
-    /// The last entry of its log.
+    /// The index of the last log entry.
     pub last: u64,
-    /// The last entry that it knows a majority has.
+    /// The highest index that the node knows to be committed.
     pub committed: u64,
-    /// The last entry that its copy of the state has.
+    /// The highest index applied to the node's state machine.
     pub applied: u64,
-    /// The last entry that its snapshot covers.
+    /// The highest index included in the node's snapshot.
     pub snapshot: u64,
-    /// The last entry that was removed from its log.
+    /// The highest index purged from the node's log.
     pub purged: u64,
-    /// The others, as the leader sees them. Empty elsewhere.
+    /// The leader's view of the other members. Empty on other nodes.
     pub followers: Vec<FollowerMetrics>,
-    /// Entries it wrote to its disk.
+    /// The number of entries written to disk.
     pub entries_written: u64,
-    /// Bytes it wrote to its log.
+    /// The number of bytes written to the log.
     pub log_bytes_written: u64,
-    /// Entries that were acknowledged and are not on the disk.
+    /// The number of acknowledged entries that are not synced yet.
     pub entries_unsynced: u64,
-    /// Syncs of its log.
+    /// The number of log syncs.
     pub syncs: u64,
-    /// The time that they took together.
+    /// The total time spent syncing.
     pub sync_time: Duration,
-    /// Half of them took no longer, to a factor of two.
+    /// The median sync time, accurate to a factor of two.
     pub sync_p50: Duration,
-    /// All but one in a hundred took no longer, to a factor of two.
+    /// The p99 sync time, accurate to a factor of two.
     pub sync_p99: Duration,
-    /// The time that the longest of them took.
+    /// The longest sync time.
     pub sync_max: Duration,
-    /// Snapshots it made.
+    /// The number of snapshots built.
     pub snapshots_built: u64,
-    /// Snapshots its state came from: its own at the start, and another member's when its log could not catch up.
+    /// The number of snapshots installed. This counts the node's own snapshot at startup, and those received
+    /// from another member to catch up.
     pub snapshots_installed: u64,
-    /// The time that the last one took.
+    /// The time taken to build the latest snapshot.
     pub snapshot_build_time: Duration,
-    /// The length of its snapshot, in bytes.
+    /// The size of the latest snapshot, in bytes.
     pub snapshot_bytes: u64,
 }
 
-/// The standing of a node in its cluster.
+/// The Raft state of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Standing {
-    /// The node has no place yet, or it stopped.
+    /// The node has not joined yet, or has stopped.
     #[default]
     Away,
-    /// The node follows, and does not vote.
+    /// The node replicates the log and does not vote.
     Learner,
-    /// The node follows.
+    /// The node is a voting follower.
     Follower,
-    /// The node stands for election.
+    /// The node is campaigning for leadership.
     Candidate,
-    /// The node leads.
+    /// The node is the leader.
     Leader,
     /// The node was a member, and was removed.
     Removed,
@@ -85,12 +86,12 @@ pub enum Standing {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FollowerMetrics {
-    /// The member's number.
+    /// The member's ID.
     pub id: NodeId,
     /// The member's name.
     pub name: String,
-    /// So many entries it lacks.
+    /// The number of entries by which the member is behind.
     pub lag: u64,
-    /// The time since it last answered. `None` when it never did.
+    /// The time since the member last responded, or `None` if it never has.
     pub heard: Option<Duration>,
 }

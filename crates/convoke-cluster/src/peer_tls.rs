@@ -2,28 +2,32 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 
-/// The PEM files of TLS between members. Each member shows its certificate and wants the other one's, whoever calls:
-/// a member's is for servers and clients, for the host that others call it by, and from the one authority that all of
-/// them trust.
+/// The PEM files for mutual TLS between members.
+///
+/// Each member's certificate must be valid for both server and client authentication, and for the host name
+/// that other members use. It must be signed by the certificate authority that all members trust.
 ///
 /// ```
 /// let tls = convoke_cluster::PeerTls::new("n1.crt", "n1.key", "members.crt");
 /// assert!(tls.ca_path.ends_with("members.crt"));
 /// ```
+#[doc(alias = "mTLS")]
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct PeerTls {
-    /// The certificate chain, this member's own certificate first.
+    /// The certificate chain, starting with this member's own certificate.
     pub cert_path: PathBuf,
     /// The private key of the first certificate.
     pub key_path: PathBuf,
-    /// The authorities whose certificates members have. Not the system's: they vouch for others too.
+    /// The certificate authorities that sign members' certificates. The system's roots are not used, because
+    /// they also sign other certificates.
     pub ca_path: PathBuf,
 }
 
 impl PeerTls {
-    /// A member with this certificate chain and private key, which trusts members that these authorities vouch for.
+    /// Creates a TLS configuration from a certificate chain, its private key and the trusted certificate
+    /// authorities.
     pub fn new(
         cert_path: impl Into<PathBuf>,
         key_path: impl Into<PathBuf>,

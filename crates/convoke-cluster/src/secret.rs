@@ -2,11 +2,11 @@ use std::{fmt, sync::Arc};
 
 use serde::Deserialize;
 
-/// The secret that all members of a cluster know and nobody else does.
+/// The shared secret that authenticates cluster members.
 ///
-/// Never sent: each side of a new connection signs what the other one made up. It says who may connect; what then
-/// travels is not encrypted, and whoever can change the packets of others can change it. Where that matters, use
-/// [`PeerTls`](crate::PeerTls), with or without a secret.
+/// The secret is never sent. Each side of a new connection signs the other side's challenge. This
+/// authenticates only the handshake, so later traffic can be read or modified on the network. To prevent
+/// that, use [`PeerTls`](crate::PeerTls), with or without a secret.
 ///
 /// ```
 /// let secret = convoke_cluster::Secret::new("0123456789abcdef").expect("it is long enough");
@@ -16,7 +16,7 @@ use serde::Deserialize;
 #[serde(try_from = "String")]
 pub struct Secret(Arc<[u8]>);
 
-/// A secret that could be guessed.
+/// The error returned for a secret that is too short.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a cluster's secret has {bytes} bytes, at least {} are needed", Secret::BYTES_MIN)]
 pub struct ShortSecret {
@@ -24,13 +24,13 @@ pub struct ShortSecret {
 }
 
 impl Secret {
-    /// The fewest bytes of a secret.
+    /// The minimum length of a secret, in bytes.
     pub const BYTES_MIN: usize = 16;
 
-    /// A secret of these bytes.
+    /// Creates a secret from these bytes.
     ///
     /// # Errors
-    /// When there are fewer than [`BYTES_MIN`](Self::BYTES_MIN).
+    /// Returns an error if there are fewer than [`BYTES_MIN`](Self::BYTES_MIN) bytes.
     pub fn new(bytes: impl AsRef<[u8]>) -> Result<Self, ShortSecret> {
         let bytes = bytes.as_ref();
         if bytes.len() < Self::BYTES_MIN {

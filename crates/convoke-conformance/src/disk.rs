@@ -15,29 +15,29 @@ const SIZE: &str = "512M";
 /// Nothing is written back by itself within so many seconds, which is longer than a run between two failures.
 const COMMIT: &str = "loop,commit=300";
 
-/// A disk of a test's own, whose power can fail: what was written and not synced is gone then.
+/// A temporary disk that can simulate a power failure, which discards all unsynced writes.
 ///
-/// It is a file system in a file. What the file holds is what a disk would hold: the system writes there when somebody
-/// syncs, and otherwise much later. Mounting one needs root, or sudo without a password.
+/// It is a file system mounted from an image file. The kernel writes to the image on a sync, and otherwise
+/// only much later. Mounting requires root or passwordless sudo.
 #[derive(Debug)]
 pub struct Disk {
     directory: TempDir,
 }
 
 impl Disk {
-    /// `None`, after a printed line, where nobody may mount.
+    /// Creates a disk. If mounting is not permitted, it prints a notice and returns `None`.
     ///
     /// # Panics
-    /// When nobody may and servers are required; see [`servers`](convoke_testing::servers).
+    /// Panics if mounting is not permitted and [`servers`](convoke_testing::servers) are required.
     #[must_use]
     pub fn new_or_skip(test: &str) -> Option<Self> {
         Self::of_size_or_skip(test, SIZE)
     }
 
-    /// One that is soon full, when the size is small: `"32M"`.
+    /// Creates a disk of this size, such as `"32M"`, for testing a full disk.
     ///
     /// # Panics
-    /// As [`new_or_skip`](Self::new_or_skip) does, and when there is no temporary directory.
+    /// Panics like [`new_or_skip`](Self::new_or_skip), and if there is no temporary directory.
     #[must_use]
     pub fn of_size_or_skip(test: &str, size: &str) -> Option<Self> {
         let disk = Self { directory: tempfile::tempdir().expect("a temporary directory") };
@@ -54,34 +54,35 @@ impl Disk {
         started_or_skipped(test, made)
     }
 
-    /// The folder for files.
+    /// Returns the mount point.
     #[must_use]
     pub fn path(&self) -> PathBuf {
         self.directory.path().join("disk")
     }
 
-    /// The power fails and comes back. Whoever wrote here must have ended.
+    /// Simulates a power failure and recovery. All writers must have exited.
     ///
     /// # Panics
-    /// When somebody still uses the disk.
+    /// Panics if the disk is still in use.
     pub fn fail(&self) {
         self.cut();
         self.come_back();
     }
 
-    /// The power fails: nothing that is synced from now on is there after [`come_back`](Self::come_back). For writers
-    /// in the process of the test, which end between the two.
+    /// Cuts the power. Anything synced after this call is gone after [`come_back`](Self::come_back).
+    ///
+    /// Use it for writers in the test's own process, and stop them between the two calls.
     ///
     /// # Panics
-    /// When the disk cannot be read.
+    /// Panics if the disk cannot be read.
     pub fn cut(&self) {
         privileged("cp", &["--sparse=always", &self.image(), &self.after()]).expect("the disk can be read");
     }
 
-    /// The power comes back, with what was synced when it failed.
+    /// Restores the power, with the data that was synced before the cut.
     ///
     /// # Panics
-    /// When somebody still uses the disk, 10 s later.
+    /// Panics if the disk is still in use after 10 s.
     pub fn come_back(&self) {
         // Ends the old one together with what it did not write. Who wrote there may be about to end.
         let until = Instant::now() + EVENTUALLY_WITHIN;

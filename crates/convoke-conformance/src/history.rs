@@ -1,8 +1,9 @@
-//! Histories of concurrent operations, and whether one order of them explains what every client saw.
+//! Records histories of concurrent operations and checks them for linearizability.
 //!
-//! A history is *linearizable* when each operation can be given one moment between its call and its return so that,
-//! in the order of these moments, a single copy gives the very answers that were seen. An operation whose outcome is
-//! unknown (a timeout, a lost connection) took effect at any time from its call on, or never.
+//! A history is *linearizable* if each operation can be assigned a point between its call and its return,
+//! such that running the operations in that order on a single replica gives the observed results. An
+//! operation with an unknown outcome, such as a timeout, may have taken effect at any time after its call, or
+//! never.
 //!
 //! ```
 //! use convoke_conformance::history::{Limits, Recorder, Register, RegisterAnswer, RegisterCall, check};
@@ -40,20 +41,20 @@ pub use register::{Register, RegisterAnswer, RegisterCall};
 pub use run_log::{LoggedRun, RunHistory, RunLog};
 pub use terms::{Overlap, Run, Running, Terms};
 
-/// The model of one copy, asked by one client after the other.
+/// A sequential specification of the system under test.
 pub trait Model {
-    /// The state that the copy holds for one key.
+    /// The state of one key.
     type State: Clone + Eq + Hash + Debug;
     /// The call of a client.
     type Call: Clone + Debug;
-    /// The answer to a call.
+    /// The result of a call.
     type Answer: Clone + Debug;
 
-    /// The state of a key before anybody asked.
+    /// Returns the initial state of a key.
     fn initial(&self) -> Self::State;
 
-    /// The state of the key after this call, or `None` when the call would not be answered so. Without an answer,
-    /// whatever the call does.
+    /// Returns the state after this call, or `None` if the call could not have had this result. If there is
+    /// no result, it applies the call unconditionally.
     fn step(
         &self,
         state: &Self::State,
@@ -62,28 +63,28 @@ pub trait Model {
     ) -> Option<Self::State>;
 }
 
-/// A call, and what became of it. Times are places in one order of all events.
+/// A call and its result. Times are positions in one total order of all events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation<C, A> {
-    /// The client that called. A client may have more than one call under way.
+    /// The calling client. A client may have several calls in flight.
     pub client: u64,
-    /// The key that was called upon. Each key is looked at by itself.
+    /// The key. Each key is checked independently.
     pub key: String,
     /// The call.
     pub call: C,
     /// The time at which the call was made.
     pub called: u64,
-    /// The time at which it was answered, and the answer; `None` when nobody knows whether it was done, or will be.
+    /// The return time and the result, or `None` if the outcome is unknown.
     pub returned: Option<(u64, A)>,
 }
 
-/// The cost that looking for an order may have, for each key.
+/// Limits on the search for each key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Limits {
-    /// Steps of the model that are tried. Default: 5 million.
+    /// The maximum number of model steps. Default: 5 million.
     pub steps_max: u64,
-    /// The time they may take. Default: 60 s.
+    /// The maximum search time. Default: 60 s.
     pub time_max: Duration,
 }
 
@@ -94,7 +95,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// At most this many steps.
+    /// Sets the maximum number of model steps.
     #[must_use]
     pub fn steps(mut self, steps_max: u64) -> Self {
         self.steps_max = steps_max;
@@ -110,7 +111,7 @@ pub enum Verdict {
     Linearizable,
     /// There is no order for this key.
     Violated(Violation),
-    /// Neither: the limits were reached first. Not a pass.
+    /// The search reached its limits without a result. This is not a pass.
     Undecided {
         /// The key that took too long.
         key: String,
@@ -124,11 +125,11 @@ pub enum Verdict {
 /// Operations that contradict each other.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// The key that they were called upon.
+    /// The key of the operations.
     pub key: String,
-    /// The places, in the history as it was given, of the shortest run of operations without an order.
+    /// The indexes in the history of the shortest sequence of operations that has no valid order.
     pub window: Vec<usize>,
-    /// Them, as people read them.
+    /// The operations in readable form.
     pub text: String,
 }
 
@@ -145,10 +146,10 @@ impl Verdict {
         if let Self::Violated(violation) = self { Some(violation) } else { None }
     }
 
-    /// Passes when an order was found.
+    /// Asserts that the history is linearizable.
     ///
     /// # Panics
-    /// With the operations that contradict each other, or with what was tried when that was not enough.
+    /// Panics with the contradicting operations, or with the search statistics if the check was undecided.
     #[track_caller]
     pub fn assert(self) {
         assert!(self.is_linearizable(), "{self}");

@@ -23,7 +23,7 @@ const PROBE_STREAM: &str = "CONVOKE_TEST_READY";
 /// default that takes NATS some minutes.
 const PINGS: &str = "ping_interval: \"2s\"\nping_max: 2";
 
-/// Three `nats-server`s of this test's own that form a cluster with JetStream.
+/// A private JetStream cluster of three `nats-server` processes for one test.
 #[derive(Debug)]
 pub struct NatsCluster {
     servers: Vec<NatsServer>,
@@ -39,21 +39,19 @@ struct ClusterRoute {
 }
 
 impl NatsCluster {
-    /// Starts three servers, and returns when they keep streams with three copies.
+    /// Starts three servers, and waits until they can host streams with three replicas.
     ///
     /// # Errors
-    ///
-    /// [`Missing`](ErrorKind::Missing) when there is no program that is new enough, and
-    /// [`Failed`](ErrorKind::Failed) when they do not come up.
+    /// Returns [`Missing`](ErrorKind::Missing) if no recent enough executable is installed, or
+    /// [`Failed`](ErrorKind::Failed) if the servers do not start.
     pub async fn start() -> Result<Self, Error> {
         Self::start_with(NatsServer::builder()).await
     }
 
-    /// The same with settings that all of them get.
+    /// Like [`start`](Self::start), with custom settings for all three servers.
     ///
     /// # Errors
-    ///
-    /// As [`start`](Self::start).
+    /// The same as [`start`](Self::start).
     pub async fn start_with(builder: NatsBuilder) -> Result<Self, Error> {
         let mut tries = 1;
         loop {
@@ -64,11 +62,10 @@ impl NatsCluster {
         }
     }
 
-    /// Like [`start`](Self::start), and `None` after a printed line when the program is missing.
+    /// Like [`start`](Self::start), but prints a notice and returns `None` if the executable is missing.
     ///
     /// # Panics
-    ///
-    /// Panics when the program is missing although servers are required, and when they do not come up.
+    /// Panics if the server fails to start, or if it is missing and servers are required.
     pub async fn start_or_skip(test: &str) -> Option<Self> {
         started_or_skipped(test, Self::start().await)
     }
@@ -79,13 +76,14 @@ impl NatsCluster {
         self.servers.iter().map(NatsServer::url).collect::<Vec<_>>().join(",")
     }
 
-    /// Each of them, to be killed, stopped and restarted.
+    /// Returns the servers, so that you can kill, pause and restart them.
     #[must_use]
     pub fn servers(&self) -> &[NatsServer] {
         &self.servers
     }
 
-    /// Cuts one of them off from the other two: connections stay open and carry nothing. Clients reach it as before.
+    /// Partitions one server from the other two. Its connections stay open but carry no data. Clients can
+    /// still reach it.
     pub fn isolate(&self, server: usize) {
         self.routes
             .iter()
@@ -93,12 +91,12 @@ impl NatsCluster {
             .for_each(|route| route.link.blackhole());
     }
 
-    /// Ends each [`isolate`](Self::isolate).
+    /// Undoes every [`isolate`](Self::isolate).
     pub fn heal(&self) {
         self.routes.iter().for_each(|route| route.link.heal());
     }
 
-    /// The server that leads a stream. `None` while nobody does, or says so.
+    /// Returns the index of a stream's leader, or `None` if no leader is known.
     pub async fn leader_of(&self, stream: &str) -> Option<usize> {
         let asked = async {
             let urls: Vec<_> = self.servers.iter().map(NatsServer::url).collect();
@@ -110,12 +108,11 @@ impl NatsCluster {
         timeout(PROBE_WITHIN, asked).await.ok().flatten()
     }
 
-    /// Whether each stream has a leader, and a copy on each server that lacks nothing: a fault that comes earlier meets a
-    /// cluster that is still mending the one before.
+    /// Checks that every stream has a leader and an up-to-date replica on each server. Wait for this before
+    /// you inject the next fault.
     ///
     /// # Errors
-    ///
-    /// What is missing.
+    /// Returns a description of the missing leader or replica.
     pub async fn is_whole(&self) -> Result<(), String> {
         let urls: Vec<_> = self.servers.iter().map(NatsServer::url).collect();
         let asked = async {

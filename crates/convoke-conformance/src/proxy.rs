@@ -16,10 +16,10 @@ use link::{LinkFault, LinkSwitch};
 
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 
-/// A loopback proxy in front of a server, with faults to switch on and off.
+/// A loopback TCP proxy that injects network faults.
 ///
-/// A killed or stopped server is seen at once; what hurts in production is the link that stays open and carries
-/// nothing. Dropping the proxy closes every connection.
+/// Clients notice a killed server immediately. This proxy can also simulate the harder case: a connection
+/// that stays open but carries no data. Dropping the proxy closes every connection.
 ///
 /// ```no_run
 /// # async fn test(server: std::net::SocketAddr) -> std::io::Result<()> {
@@ -42,8 +42,7 @@ impl TcpProxy {
     /// Listens on a free loopback port and forwards to `server`.
     ///
     /// # Errors
-    ///
-    /// When no port can be had.
+    /// Returns an error if no port is available.
     pub async fn start(server: SocketAddr) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
@@ -53,11 +52,10 @@ impl TcpProxy {
         Ok(Self { address, switch, accepted, accepting })
     }
 
-    /// The same for a server on a loopback port.
+    /// Like [`start`](Self::start), for a server on a loopback port.
     ///
     /// # Errors
-    ///
-    /// When no port can be had.
+    /// Returns an error if no port is available.
     pub async fn to_port(port: u16) -> io::Result<Self> {
         Self::start((Ipv4Addr::LOCALHOST, port).into()).await
     }
@@ -80,25 +78,25 @@ impl TcpProxy {
         self.accepted.load(Ordering::Relaxed)
     }
 
-    /// Keeps all connections open, accepts new ones, and forwards nothing either way. What was held back arrives
-    /// after [`heal`](Self::heal), as it would on a real link.
+    /// Keeps connections open and accepts new ones, but forwards nothing in either direction. As on a real
+    /// network, the held data arrives after [`heal`](Self::heal).
     pub fn blackhole(&self) {
         self.switch.send_modify(|switch| switch.fault = LinkFault::Blackhole);
     }
 
-    /// Forwards what clients say and swallows what the server answers. [`heal`](Self::heal) closes the connections
-    /// that lost something: a stream with a hole in it is not a link anyone can have.
+    /// Forwards requests and discards the server's responses. [`heal`](Self::heal) closes the connections
+    /// that lost data, because a real TCP stream cannot have gaps.
     pub fn drop_replies(&self) {
         self.switch.send_modify(|switch| switch.fault = LinkFault::DropReplies);
     }
 
-    /// Keeps all connections that are open now and carries nothing on them ever again, also after
-    /// [`heal`](Self::heal). New ones are served: who never makes one is lost.
+    /// Keeps the current connections open but never forwards their data again, even after
+    /// [`heal`](Self::heal). New connections work, so a client recovers only if it reconnects.
     pub fn strand(&self) {
         self.switch.send_modify(|switch| switch.strandings += 1);
     }
 
-    /// Closes all connections that are open now. New ones are served.
+    /// Closes all current connections. New connections work.
     pub fn cut(&self) {
         self.switch.send_modify(|switch| switch.cuts += 1);
     }

@@ -1,16 +1,15 @@
 //! Long forms of tests, for those who ask.
 
-/// Returns `true` if long forms are asked for: `CONVOKE_SOAK=1`.
+/// Returns `true` if `CONVOKE_SOAK=1` requests the long versions of tests.
 #[must_use]
 pub fn is_soak() -> bool {
     std::env::var("CONVOKE_SOAK").is_ok_and(|value| value == "1")
 }
 
-/// Cases of a property test: `CONVOKE_PROPTEST_CASES`, or `quick` without it.
+/// Returns the number of property-test cases: `CONVOKE_PROPTEST_CASES` if it is set, and `quick` otherwise.
 ///
 /// # Panics
-///
-/// When the variable is no number.
+/// Panics if the variable is not a number.
 #[must_use]
 pub fn proptest_cases(quick: u32) -> u32 {
     let cases = std::env::var("CONVOKE_PROPTEST_CASES").ok();

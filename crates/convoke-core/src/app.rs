@@ -28,9 +28,24 @@ use crate::{
 pub use check::BuildError;
 pub use start::Built;
 
-/// A service before it runs: what it handles, with what, and around what. Inert.
+/// A builder that describes a service: its handlers, state, middleware, transport and stores.
 ///
-/// Without a transport it runs on an in-process bus with stores of its own, and needs nothing else.
+/// An `App` does nothing until you [`start`](Self::start) it. By default it uses an in-process bus and
+/// in-process stores, so it needs no server.
+///
+/// ```no_run
+/// # use convoke_core::{App, behavior::Retry};
+/// # #[derive(Clone)] struct Prices;
+/// # async fn start() -> Result<(), convoke_core::Error> {
+/// let node = App::new("orders")
+///     .state(Prices) // handlers can take `State<Prices>`
+///     .behavior(Retry::attempts(3))
+///     .discover() // registers every `#[handler]`
+///     .start()
+///     .await?;
+/// # Ok(())
+/// # }
+/// ```
 pub struct App {
     name: String,
     node: Option<String>,
@@ -60,8 +75,10 @@ enum Discover {
 }
 
 impl App {
-    /// A service of this name: it names the queue groups, so all nodes of one service share it. Letters,
-    /// digits, `-` and `_`, 1 to 64 of them.
+    /// Creates a service with this name.
+    ///
+    /// All nodes of a service use the same name, which also names their queue groups. It has 1 to 64 letters,
+    /// digits, `-` or `_`.
     pub fn new(name: impl Into<String>) -> Self {
         Self {
             name: name.into(),
@@ -86,32 +103,35 @@ impl App {
         }
     }
 
-    /// The node's id, stable over restarts: what was published while it was down is waiting under it. Letters,
-    /// digits, `-` and `_`. Default: the name of the machine.
+    /// Sets the node's ID, which may contain letters, digits, `-` and `_`. Default: the host name.
+    ///
+    /// Keep the ID stable across restarts. The node uses it to receive the events that were published while
+    /// it was down.
     #[must_use]
     pub fn node(mut self, id: impl Into<String>) -> Self {
         self.node = Some(id.into());
         self
     }
 
-    /// Sets the configuration of the node.
+    /// Sets the node's configuration.
     #[must_use]
     pub fn config(mut self, config: Config) -> Self {
         self.config = config;
         self
     }
 
-    /// The name of the service.
+    /// Returns the name of the service.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The configuration of the node, to change a part of it.
+    /// Returns the node's configuration so that you can change individual fields.
     pub fn config_mut(&mut self) -> &mut Config {
         &mut self.config
     }
 
-    /// Sets the transport, which carries the messages. Default: an in-process bus.
+    /// Sets the transport that delivers messages. Default: an in-process bus.
+    #[doc(alias = "broker")]
     #[must_use]
     pub fn transport(mut self, transport: impl Transport) -> Self {
         self.transport = Some(Arc::new(transport));
@@ -123,8 +143,10 @@ impl App {
         self.transport.is_some()
     }
 
-    /// Sets the stores, which remember who ran what. Default: in this process, which is refused when an idempotent
-    /// command travels over a network.
+    /// Sets the idempotency, inbox and outbox stores. Default: in-process stores.
+    ///
+    /// An app that handles idempotent commands over a networked transport needs shared stores, and fails at
+    /// startup without them.
     #[must_use]
     pub fn stores(mut self, stores: impl Into<Stores>) -> Self {
         self.stores = Some(stores.into());
@@ -136,32 +158,39 @@ impl App {
         self.stores.is_some()
     }
 
-    /// The cluster this node belongs to, which says who leads: for `#[handler(leader)]` and for
-    /// [`singleton`](Self::singleton)s. The node leaves it when it stops.
+    /// Sets the coordinator that elects a leader for `#[handler(leader)]` handlers and
+    /// [`singleton`](Self::singleton)s.
+    ///
+    /// The node leaves the cluster when it stops.
+    #[doc(alias = "leader election")]
     #[must_use]
     pub fn cluster(mut self, cluster: impl Coordinator) -> Self {
         self.coordinator = Some(Arc::new(cluster));
         self
     }
 
-    /// Sets the forwarder, which hands requests for the leader to it. Default: the [`cluster`](Self::cluster), whose
-    /// members have connections to each other, or the transport when the cluster forwards nothing. Where the network
-    /// lets only HTTP through it is `convoke::http::HttpForwarder`.
+    /// Sets how requests are forwarded to the leader.
+    ///
+    /// By default they use the [`cluster`](Self::cluster)'s own connections, or the transport if the cluster
+    /// has none. If your network allows only HTTP, use `convoke::http::HttpForwarder`.
     #[must_use]
     pub fn forwarder(mut self, forwarder: impl Forwarder) -> Self {
         self.forwarder = Some(Arc::new(forwarder));
         self
     }
 
-    /// Work that runs on the leader alone, from when the node leads until it leads no more. See [`Singleton`].
+    /// Adds a task that runs on a node for as long as that node is the leader. See [`Singleton`].
     #[must_use]
     pub fn singleton(mut self, name: impl Into<String>, singleton: impl Singleton) -> Self {
         self.singletons.push((name.into(), Box::new(singleton)));
         self
     }
 
-    /// Something else that the handlers need, such as a database: while `check` fails, or takes longer than half a
-    /// second, the node is not ready. It is asked whenever somebody asks for the node's health.
+    /// Adds a readiness check for a dependency of your handlers, such as a database.
+    ///
+    /// The node is not ready while `check` fails or takes longer than 500 ms. The check runs each time the
+    /// node's health is requested.
+    #[doc(alias = "readiness")]
     #[must_use]
     pub fn health_check<C, F, E>(mut self, name: impl Into<String>, check: C) -> Self
     where
@@ -173,7 +202,8 @@ impl App {
         self
     }
 
-    /// Provides a value to services and functions, by its type.
+    /// Adds a value that services and handler functions can request by its type.
+    #[doc(alias = "dependency injection")]
     #[track_caller]
     #[must_use]
     pub fn state<T: Provide>(mut self, value: T) -> Self {
@@ -184,7 +214,7 @@ impl App {
         self
     }
 
-    /// Adds a service that was built by hand. `discover` then leaves its type alone.
+    /// Adds a service instance that you constructed yourself. `discover` then skips its type.
     #[must_use]
     pub fn service<S: Handlers>(mut self, service: S) -> Self {
         self.by_hand.insert(TypeId::of::<S>());
@@ -192,14 +222,17 @@ impl App {
         self
     }
 
-    /// Takes the events of this type for handlers that wait for them by [`Context::wait`](crate::Context::wait): the first one of
-    /// each key is kept for at least 30 days, for those who come later.
+    /// Subscribes to an event type so that workflows can wait for it with
+    /// [`Context::wait`](crate::Context::wait).
+    ///
+    /// The first event of each key is kept for at least 30 days, so a workflow that starts waiting later
+    /// still finds it.
     #[must_use]
     pub fn awaits<E: Event>(mut self) -> Self {
         if self.awaited.insert(E::NAME) { self.service(Waits::<E>(PhantomData)) } else { self }
     }
 
-    /// Adds one `#[handler]` function by naming it.
+    /// Adds one `#[handler]` function.
     #[track_caller]
     #[must_use]
     pub fn function<F: 'static>(mut self, function: F) -> Self {
@@ -207,36 +240,39 @@ impl App {
         self
     }
 
-    /// Adds every `#[derive(Service)]` and `#[handler] fn` that is linked in.
+    /// Adds every `#[derive(Service)]` type and `#[handler] fn` that is linked into the program.
     #[must_use]
     pub fn discover(mut self) -> Self {
         self.discover = Discover::Everything;
         self
     }
 
-    /// Discovers handlers like [`discover`](Self::discover), in these crates alone: `.discover_in(crates![orders,
-    /// billing])`.
+    /// Like [`discover`](Self::discover), but only for the listed crates:
+    /// `.discover_in(crates![orders, billing])`.
     #[must_use]
     pub fn discover_in(mut self, crates: &[&'static str]) -> Self {
         self.discover = Discover::Crates(crates.to_vec());
         self
     }
 
-    /// Fails the build when one of these messages has no handler.
+    /// Makes [`build`](Self::build) fail if any of these messages has no handler.
     #[must_use]
     pub fn expects(mut self, catalog: Catalog) -> Self {
         self.expected.extend(catalog.0);
         self
     }
 
-    /// Names headers that go on by themselves: from the message that is handled to all that is sent, published, enqueued
-    /// or staged meanwhile, through [`Context`](crate::Context) and its mediator. A header that a sender sets itself stays
-    /// as it is.
+    /// Propagates these headers from each handled message to the messages that its handler causes.
+    ///
+    /// This applies to every message that is sent, published, enqueued or staged through the
+    /// [`Context`](crate::Context) or its mediator. A header that the sender sets explicitly takes
+    /// precedence.
     ///
     /// ```
     /// # use convoke_core::App;
     /// let app = App::new("orders").carry(["tenant"]);
     /// ```
+    #[doc(alias = "propagate", alias = "baggage")]
     #[must_use]
     pub fn carry(mut self, headers: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         for name in headers {
@@ -249,17 +285,22 @@ impl App {
         self
     }
 
-    /// Runs around every handler. The first one added, behaviour or layer, is the outermost.
+    /// Adds middleware that runs around every handler.
     ///
-    /// Tracing, deadlines, validation and the claim of an idempotent command are always there, outside of all.
+    /// Behaviours and layers form one list, and the first one added is the outermost. Tracing, deadlines,
+    /// validation and idempotency always run outside that list.
+    #[doc(alias = "middleware")]
     #[must_use]
     pub fn behavior<B: Behavior>(mut self, behavior: B) -> Self {
         self.wraps.push(behavior::wrap(behavior));
         self
     }
 
-    /// A tower layer at the place of a behaviour. Its service is built once per handler, so a
-    /// `ConcurrencyLimitLayer::new(8)` means eight per handler; the `Global` one means eight per node.
+    /// Adds a tower layer to the same list as [`behavior`](Self::behavior).
+    ///
+    /// The layer is applied once per handler. `ConcurrencyLimitLayer::new(8)` therefore allows eight calls
+    /// per handler, and its `Global` variant allows eight per node.
+    #[doc(alias = "middleware")]
     #[must_use]
     pub fn layer<L>(mut self, layer: L) -> Self
     where
@@ -272,37 +313,39 @@ impl App {
         self
     }
 
-    /// Puts the app on another transport, with stores to match: this is how a test runs a production app.
+    /// Replaces the transport and the stores with in-process ones, so that a test can run a production app.
     #[must_use]
     pub fn on(self, bus: InProcess, stores: Stores) -> Self {
         self.transport(bus).stores(stores)
     }
 
-    /// Checks the wiring and does no I/O.
+    /// Checks the wiring without doing any I/O.
     ///
     /// # Errors
-    /// Everything that is wrong, at once, each with its place.
+    /// Returns all wiring errors together, each with its source location.
     pub fn build(self) -> Result<Built, BuildError> {
         check::build(self)
     }
 
-    /// Checks the wiring, then connects, declares and consumes.
+    /// Checks the wiring, connects, declares streams and starts handling messages.
+    ///
+    /// If the broker is unreachable, the node still starts. It becomes ready once it has connected.
     ///
     /// # Errors
-    /// What is wrong for good. A broker that is not there yet is not: the node starts, and is not ready.
+    /// Returns an error for a permanent problem, such as bad wiring or rejected credentials.
     pub async fn start(self) -> Result<Node, Error> {
         self.build()?.start().await
     }
 
-    /// Describes the service without connecting to anything: the one line behind a program's `describe` command.
+    /// Describes the service without connecting to anything. Use it to implement a `describe` command.
     ///
     /// # Errors
-    /// As [`build`](Self::build).
+    /// The same as [`build`](Self::build).
     pub fn describe(self) -> Result<Description, BuildError> {
         self.build().map(|built| built.describe())
     }
 
-    /// Lists everything that is linked in, as `discover` finds it: a service or function, its crate and its place.
+    /// Lists the services and functions that `discover` would find, each with its crate and source location.
     pub fn linked() -> Vec<String> {
         let line = |e: &Entry| format!("{} ({}, {})", e.title, e.crate_name(), e.at);
         let mut lines: Vec<_> = inventory::iter::<Entry>().map(line).collect();

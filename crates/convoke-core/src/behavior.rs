@@ -1,4 +1,4 @@
-//! Behaviours run around every handler: [`Behavior`] is the trait, and these are the ones that come along.
+//! Middleware that runs around every handler: the [`Behavior`] trait and the built-in behaviours.
 use std::{any::Any, fmt, sync::Arc};
 
 use crate::{AnswerBody, BoxFuture, Context, DeliveryError, MessageBody, MessageKind};
@@ -7,7 +7,7 @@ pub use crate::{
     tower_bridge::NextService,
 };
 
-/// A message on its way through the behaviours. Cloning it is cheap.
+/// A message passing through the middleware pipeline. Cloning it is cheap.
 #[derive(Clone)]
 pub struct Delivery {
     pub(crate) body: Arc<dyn MessageBody>,
@@ -23,11 +23,11 @@ impl Delivery {
     pub fn kind(&self) -> MessageKind {
         self.cx.kind()
     }
-    /// The context that the handler will see.
+    /// Returns the context that the handler will receive.
     pub fn context(&self) -> &Context {
         &self.cx
     }
-    /// The message, when it is an `M`.
+    /// Returns the message if it is an `M`.
     pub fn message<M: crate::Message>(&self) -> Option<&M> {
         let any: &dyn Any = &*self.body;
         any.downcast_ref()
@@ -43,7 +43,7 @@ impl fmt::Debug for Delivery {
     }
 }
 
-/// The answer of a handler: a reply or a refusal.
+/// A handler's reply or rejection.
 #[derive(Clone)]
 pub struct Answer {
     pub(crate) body: Arc<dyn AnswerBody>,
@@ -52,15 +52,15 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// Returns `true` if the handler refused.
+    /// Returns `true` if the handler rejected the message.
     pub fn is_rejected(&self) -> bool {
         self.refusal.is_some()
     }
-    /// The text of the refusal, when it is one.
+    /// Returns the text of the rejection, if this is one.
     pub fn refusal(&self) -> Option<&str> {
         self.refusal.as_deref()
     }
-    /// The reply or the refusal, when it is a `T`.
+    /// Returns the reply or the rejection if it is a `T`.
     pub fn value<T: 'static>(&self) -> Option<&T> {
         let any: &dyn Any = &*self.body;
         any.downcast_ref()
@@ -73,15 +73,17 @@ impl fmt::Debug for Answer {
     }
 }
 
-/// The end of a delivery: replied and refused are both answers, and no behaviour should retry them.
+/// The result of a delivery. Both replies and rejections are `Ok`, and a behaviour should not retry either.
 pub type Delivered = Result<Answer, DeliveryError>;
 
-/// Runs around every handler. Implemented by users, with `async fn around(..)`.
+/// Middleware that runs around every handler.
+///
+/// Implement it with `async fn around(..)`, and add it with [`App::behavior`](crate::App::behavior).
 ///
 /// ```
 /// use convoke_core::behavior::{Behavior, Delivered, Delivery, Next};
 ///
-/// /// Says what is handled.
+/// /// Logs the result of each message.
 /// struct Log;
 ///
 /// impl Behavior for Log {
@@ -93,21 +95,23 @@ pub type Delivered = Result<Answer, DeliveryError>;
 ///     }
 /// }
 /// ```
+#[doc(alias = "middleware", alias = "interceptor", alias = "behaviour")]
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a behaviour",
     note = "write `impl Behavior for {Self} {{ async fn around(&self, delivery: Delivery, next: Next<'_>) -> Delivered {{ next.run(delivery).await }} }}`, or use `.layer(..)` for a tower layer"
 )]
 pub trait Behavior: Send + Sync + 'static {
-    /// Runs around the handling of one delivery; `next.run(delivery)` is the rest, as often as you like.
+    /// Handles one delivery. Call `next.run(delivery)` to run the rest of the pipeline, as many times as you
+    /// need.
     fn around(&self, delivery: Delivery, next: Next<'_>) -> impl Future<Output = Delivered> + Send;
 }
 
-/// The rest of the pipeline, lent to a behaviour.
+/// The rest of the middleware pipeline, including the handler.
 #[derive(Clone, Copy)]
 pub struct Next<'a>(pub(crate) &'a Arc<PipelineLink>);
 
 impl<'a> Next<'a> {
-    /// Runs the rest. Dropping the future cancels the handler.
+    /// Runs the rest of the pipeline. Dropping the future cancels the handler.
     pub fn run(self, delivery: Delivery) -> BoxFuture<'a, Delivered> {
         self.0.run(delivery)
     }

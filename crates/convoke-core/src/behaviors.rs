@@ -5,12 +5,12 @@ use tokio::{sync::Semaphore, time::timeout_at};
 
 use crate::{Behavior, Delivered, Delivery, DeliveryError, Next};
 
-/// Ends a delivery that takes longer, behaviours inside included.
+/// Middleware that cancels a delivery after a time limit. The limit includes inner behaviours.
 #[derive(Debug, Clone, Copy)]
 pub struct Timeout(Duration);
 
 impl Timeout {
-    /// The longest a delivery may take; the caller's deadline still holds when it is sooner.
+    /// Creates a timeout with this limit. The caller's deadline still applies if it is earlier.
     pub fn after(limit: Duration) -> Self {
         Self(limit)
     }
@@ -22,8 +22,10 @@ impl Behavior for Timeout {
     }
 }
 
-/// Runs a faulted delivery again, after a pause that doubles. Answers and refusals are never repeated, nor is a
-/// fault that calls itself poison.
+/// Middleware that retries faults with exponential backoff.
+///
+/// It never retries replies, rejections or [poison](crate::Failure::poison) faults.
+#[doc(alias = "backoff")]
 #[derive(Debug, Clone, Copy)]
 pub struct Retry {
     attempts: u32,
@@ -31,12 +33,12 @@ pub struct Retry {
 }
 
 impl Retry {
-    /// At most so many runs, the first included. The pause starts at 50 ms.
+    /// Allows this many attempts, including the first. The initial delay is 50 ms.
     pub fn attempts(attempts: u32) -> Self {
         Self { attempts: attempts.max(1), pause: Duration::from_millis(50) }
     }
 
-    /// The pause after the first run; it doubles with each.
+    /// Sets the delay after the first attempt. It doubles after each further attempt.
     #[must_use]
     pub fn pause(mut self, pause: Duration) -> Self {
         self.pause = pause;
@@ -63,12 +65,15 @@ impl Behavior for Retry {
     }
 }
 
-/// So many deliveries at once, over all handlers of the node; the rest wait, at most to their deadline.
+/// Middleware that limits concurrent deliveries across all handlers of a node.
+///
+/// Further deliveries wait for a free slot until their deadline.
+#[doc(alias = "bulkhead")]
 #[derive(Debug, Clone)]
 pub struct ConcurrencyLimit(Arc<Semaphore>);
 
 impl ConcurrencyLimit {
-    /// At least one at a time.
+    /// Creates a limit of `at_once` concurrent deliveries. The minimum is one.
     pub fn new(at_once: usize) -> Self {
         Self(Arc::new(Semaphore::new(at_once.clamp(1, Semaphore::MAX_PERMITS))))
     }

@@ -86,11 +86,11 @@ impl Entry {
     }
 }
 
-/// Messages that must have a handler. Made by [`catalog!`](crate::catalog).
+/// A list of messages that must have a handler. Create it with [`catalog!`](crate::catalog).
 #[derive(Debug, Clone, Copy)]
 pub struct Catalog(#[doc(hidden)] pub &'static [ExpectedMessage]);
 
-/// A message of a [`Catalog`].
+/// An entry in a [`Catalog`].
 #[derive(Debug, Clone, Copy)]
 pub struct ExpectedMessage {
     pub(crate) name: &'static str,
@@ -100,20 +100,21 @@ pub struct ExpectedMessage {
 }
 
 impl ExpectedMessage {
-    /// The entry of `M`.
+    /// Creates the entry for `M`.
     pub const fn of<M: Message>() -> Self {
         Self { name: M::NAME, kind: M::Kind::KIND, type_id: TypeId::of::<M>, type_name: type_name::<M> }
     }
 }
 
-/// The messages an app must handle, for `App::expects`: `catalog!(PlaceOrder, CountOrders)`.
+/// Lists the messages that an app must handle, for `App::expects`: `catalog!(PlaceOrder, CountOrders)`.
 #[macro_export]
 macro_rules! catalog {
     ($($Message:ty),* $(,)?) => { $crate::Catalog(const { &[$($crate::wiring::ExpectedMessage::of::<$Message>()),*] }) };
 }
 
-/// Names crates for `App::discover_in`, and links them by naming them: `crates![orders, billing]`. `self` is the crate in which
-/// this stands.
+/// Lists crates for `App::discover_in` and ensures that they are linked: `crates![orders, billing]`.
+///
+/// Use `self` for the current crate.
 #[macro_export]
 macro_rules! crates {
     (@link self) => {};

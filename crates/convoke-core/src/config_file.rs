@@ -1,4 +1,5 @@
-//! Configuration files, read with `figment`: errors name lines and keys and show no value, which may be a secret.
+//! Reads configuration files with `figment`. Errors name the line and key but never the value, which may be a
+//! secret.
 //!
 //! ```
 //! use convoke_core::config_file;
@@ -24,10 +25,10 @@ use figment::{
     value::Dict,
 };
 
-/// Reads TOML.
+/// Parses TOML.
 ///
 /// # Errors
-/// The line that is no TOML, and its key.
+/// The error names the invalid line and its key.
 pub fn toml(text: &str) -> Result<Dict, String> {
     Toml::from_str(text).map_err(|error| {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
@@ -39,7 +40,7 @@ pub fn toml(text: &str) -> Result<Dict, String> {
     })
 }
 
-/// Names a line that cannot be read, counted from 1, and the key in it, which ends with `mark`.
+/// Formats an error for an invalid line. `line` starts at 1, and `mark` is the character that ends the key.
 #[must_use]
 pub fn unread(text: &str, line: usize, mark: char) -> String {
     match text.lines().nth(line.saturating_sub(1)).and_then(|content| key(content, mark)) {
@@ -57,7 +58,7 @@ fn key(line: &str, mark: char) -> Option<&str> {
     is_key.then_some(key)
 }
 
-/// Tells everything that is wrong with what was read, each with its whole key.
+/// Lists all problems in a `figment` error, each with its full key.
 #[must_use]
 pub fn problems(error: Error) -> Vec<String> {
     error.into_iter().map(|error| problem(&error)).collect()

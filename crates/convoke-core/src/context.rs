@@ -32,9 +32,11 @@ use steps::RunSteps;
 pub use steps::Step;
 pub(crate) use waits::{FirstRun, WAITED_RETENTION, WaitEnd, Waits};
 
-/// The facts about the message at hand, for a handler and a behaviour.
+/// The metadata of the message being handled, and the handler's interface for staging messages and running
+/// workflow steps.
 ///
-/// Not `Clone`: what is staged here leaves with the outcome, so nothing may outlive the handler.
+/// `Context` is not `Clone`. Staged messages are committed with the handler's outcome, so the context must
+/// not outlive the handler.
 pub struct Context {
     at: EndpointServer,
     id: OnceLock<Uuid>, // made on first use: a local call that never asks pays nothing
@@ -90,35 +92,35 @@ impl Context {
         self.at.endpoint.info.kind
     }
 
-    /// The handler, such as `Orders::place`.
+    /// The name of the handler, such as `Orders::place`.
     pub fn handler(&self) -> &str {
         &self.at.endpoint.info.title
     }
 
-    /// The id of this node, stable over restarts.
+    /// The ID of this node, which is stable across restarts.
     pub fn node(&self) -> &str {
         &self.at.node.identity.node
     }
 
-    /// The id of the message.
+    /// The ID of the message.
     ///
-    /// Each run of an idempotent command under one key sees the same id, also when the first run crashed on
-    /// another node: what is stored under it is stored once.
+    /// Every attempt of an idempotent command under one key sees the same ID, even after a crash on another
+    /// node. Use it as the key of your own writes to make them idempotent.
     pub fn id(&self) -> Uuid {
         *self.id.get_or_init(|| self.envelope().map_or_else(Uuid::now_v7, Envelope::id))
     }
 
-    /// The id of the message that started it all; this one's when it did.
+    /// The ID of the first message in this chain. For the first message, this is its own ID.
     pub fn correlation_id(&self) -> Uuid {
         self.envelope().and_then(|envelope| envelope.correlation).unwrap_or_else(|| self.id())
     }
 
-    /// The id of the message that was handled when this one was sent.
+    /// The ID of the message whose handler sent this one.
     pub fn causation_id(&self) -> Option<Uuid> {
         self.envelope()?.causation
     }
 
-    /// The key under which an idempotent command runs once, when the caller gave one.
+    /// The command's idempotency key, if the caller set one.
     pub fn idempotency_key(&self) -> Option<&str> {
         self.envelope()?.idempotency_key.as_deref()
     }
@@ -128,7 +130,7 @@ impl Context {
         self.envelope()?.source.as_deref()
     }
 
-    /// A header the sender added; names are compared in lower case.
+    /// Returns a header that the sender added. Names are case-insensitive.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.envelope()?.headers.get(name)
     }
@@ -138,8 +140,7 @@ impl Context {
         self.envelope()?.traceparent.as_deref()
     }
 
-    /// The time at which this run ends at the latest: the caller's deadline or the handler's timeout, whichever is
-    /// sooner.
+    /// The deadline of this attempt: the earlier of the caller's deadline and the handler's timeout.
     pub fn deadline(&self) -> Instant {
         self.until.get()
     }
@@ -149,13 +150,16 @@ impl Context {
         self.deadline().saturating_duration_since(Instant::now())
     }
 
-    /// The number of this run of the handler for this message, from 1.
+    /// The number of this attempt to handle the message, starting at 1.
     pub fn attempt(&self) -> u32 {
         self.attempt.load(Ordering::Relaxed)
     }
 
-    /// Grows with each claim of the message: hand it to stores that refuse what comes behind a newer one.
-    /// The fences of different messages have no order. `None` when nothing was claimed.
+    /// Returns the fencing token of this attempt, or `None` if the message has no claim.
+    ///
+    /// The token increases each time the message is claimed. Pass it to a store that rejects writes with an
+    /// older token. Tokens of different messages are not comparable.
+    #[doc(alias = "fencing token")]
     pub fn fence(&self) -> Option<u64> {
         match self.fence.load(Ordering::Relaxed) {
             0 => None,
@@ -163,15 +167,20 @@ impl Context {
         }
     }
 
-    /// The fence of a `#[handler(leader)]`: the leader's term, and how far the cluster's log reached when it was
-    /// confirmed, after the message had arrived. Hand it to stores that refuse what comes behind a newer one: a process
-    /// that was stopped and goes on cannot know at once that another one leads. `None` in any other handler.
+    /// Returns the fencing token of a `#[handler(leader)]` handler, or `None` in any other handler.
+    ///
+    /// The token is the leader's term and the log index at which leadership was confirmed, after the message
+    /// arrived. Pass it to a store that rejects writes with an older token. A process that was paused may not
+    /// know yet that it has lost leadership.
+    #[doc(alias = "fencing token")]
     pub fn leader_fence(&self) -> Option<Fence> {
         self.leading.as_deref().copied()
     }
 
-    /// The handle to this node. What is sent through it carries on correlation, causation, and the headers that
-    /// [`App::carry`](crate::App::carry) names.
+    /// Returns a handle to this node.
+    ///
+    /// Messages sent through it inherit the correlation ID, the causation ID and the headers listed in
+    /// [`App::carry`](crate::App::carry).
     pub fn mediator(&self) -> Mediator {
         Mediator::within(
             self.at.node.clone(),
@@ -181,36 +190,43 @@ impl Context {
         )
     }
 
-    /// Stages an event: it leaves with the outcome, or not at all when the handler refuses or fails.
+    /// Stages an event to be published with the handler's outcome. If the handler rejects the message or
+    /// fails, the event is discarded.
     ///
-    /// Its id is made from this message's id and its place among the staged, so a repeated run publishes the
-    /// same ids. An event that breaks its own rules turns the run into a fault; so does any in a `view` handler, which
-    /// is replayed at every start.
+    /// The event's ID is derived from this message's ID and its position among the staged messages, so a
+    /// retry publishes the same IDs.
+    ///
+    /// Staging an invalid event turns the attempt into a fault. So does staging any event in a `view`
+    /// handler, because views are replayed at every start.
+    #[doc(alias = "outbox", alias = "emit")]
     pub fn publish<E: Event>(&self, event: E) -> StagedMessage<'_> {
         self.stage(event, StagedDue::Published)
     }
 
-    /// Stages a command for one of the nodes that handle it: it is enqueued with the outcome, or not at all.
+    /// Stages a command to be enqueued with the handler's outcome. If the handler rejects the message or
+    /// fails, the command is discarded.
     ///
-    /// Its id is made as that of [`publish`](Self::publish). Not for `view` handlers either.
+    /// Its ID is derived as for [`publish`](Self::publish). A `view` handler cannot enqueue commands.
     pub fn enqueue<C: Command>(&self, command: C) -> StagedMessage<'_> {
         self.stage(command, StagedDue::Enqueued(None))
     }
 
-    /// Stages a command like [`enqueue`](Self::enqueue), to be run after a delay, counted from when it is staged.
+    /// Like [`enqueue`](Self::enqueue), but the command runs after a delay. The delay starts when the command
+    /// is staged.
     pub fn enqueue_after<C: Command>(&self, delay: Duration, command: C) -> StagedMessage<'_> {
         self.stage(command, StagedDue::Enqueued(Some(SystemTime::now() + delay)))
     }
 
-    /// Stages writes of the application's own for the stores of this node, such as `convoke_redis::Commit`: they
-    /// are made in one step with the outcome and with what else is staged, or not at all.
+    /// Adds your own writes, such as a `convoke_redis::Commit`, to the handler's commit. They are applied
+    /// atomically with the outcome and the staged messages.
     ///
-    /// When a condition of the writes does not hold, because another writer was faster, nothing is stored and the
-    /// handler runs again. So it reads what the condition rests on in the same run.
+    /// If a condition of the writes fails because of a concurrent writer, nothing is stored and the handler
+    /// runs again. Read the data that a condition depends on inside the handler, so that each attempt reads
+    /// it again.
     ///
     /// # Errors
-    /// `Refused` when these stores take no such writes, or the writes do not lie beside the outcome; see
-    /// [`commit_tag`](Self::commit_tag).
+    /// Returns `Refused` if the stores do not support such writes, or if the keys are not in the outcome's
+    /// slot. See [`commit_tag`](Self::commit_tag).
     pub fn commit_with<W: Any + Send + Sync>(&self, writes: W) -> Result<(), StoreError> {
         if self.at.endpoint.info.options.view {
             return Err(StoreError::refused("a view writes nothing: it is replayed at every start"));
@@ -234,9 +250,11 @@ impl Context {
         Ok(())
     }
 
-    /// The tag that the keys of [`commit_with`](Self::commit_with) carry, so that they lie beside the outcome: the hash
-    /// tag of its record. Where nothing is recorded, as for a sent command that is not idempotent, any tag of the
-    /// stores will do, and this is one. `None` when the stores of this node take no writes.
+    /// Returns the hash tag that keys in [`commit_with`](Self::commit_with) must contain to be in the same
+    /// slot as the outcome.
+    ///
+    /// If no outcome is stored, as for a sent command that is not idempotent, any of the stores' tags works
+    /// and this returns one of them. Returns `None` if the stores do not support application writes.
     pub fn commit_tag(&self) -> Option<String> {
         let store = &self.at.node.relay.as_ref()?.store;
         match &self.place {

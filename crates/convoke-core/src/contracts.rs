@@ -5,21 +5,22 @@ use serde_json::Value;
 
 use crate::{MessageKind, catalog::MessageEntry, schema::Schemas};
 
-/// The contracts of a service: the messages that others exchange with it, and their schemas.
+/// The messages that a service exchanges with others, and their schemas.
 ///
-/// These are the commands and queries that it handles, and every event that is compiled in: those that it handles, and those that
-/// it may publish. `convoke contracts check` compares them with those that its repository keeps in `contracts.json`.
+/// This covers the commands and queries that the service handles, and every event that is compiled into it.
+/// `convoke contracts check` compares the contracts with the `contracts.json` in your repository.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Contracts {
-    /// The messages, by their names on the wire.
+    /// The messages, by wire name.
     pub messages: BTreeMap<String, MessageContract>,
     /// The schemas that messages share.
     #[serde(default)]
     pub components: Components,
 }
 
-/// The schemas that messages share. References to them begin with `#/components/schemas/`, as in OpenAPI and AsyncAPI.
+/// The schemas that messages share. References to them start with `#/components/schemas/`, as in OpenAPI and
+/// AsyncAPI.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Components {
@@ -27,7 +28,7 @@ pub struct Components {
     pub schemas: BTreeMap<String, Value>,
 }
 
-/// The contract of one message. A schema is missing when its type derives no `schemars::JsonSchema`.
+/// The contract of one message. A type has a schema only if it derives `schemars::JsonSchema`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MessageContract {
@@ -36,7 +37,8 @@ pub struct MessageContract {
     /// True if a command runs once for each idempotency key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub idempotent: bool,
-    /// The media type of an event. `None` for commands and queries, which are answered in the format in which they are asked.
+    /// The media type of an event. `None` for commands and queries, whose replies use the format of the
+    /// request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content_type: Option<String>,
     /// The schema of the message.
@@ -45,13 +47,14 @@ pub struct MessageContract {
     /// The schema of the reply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reply: Option<Value>,
-    /// The schema of the error with which the message is refused.
+    /// The schema of the rejection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<Value>,
 }
 
 impl Contracts {
-    /// The contracts of the messages with these wire names, as far as they are compiled in.
+    /// Returns the contracts of the messages with these wire names. Messages that are not compiled in are
+    /// omitted.
     #[must_use]
     pub fn of_messages(names: &[&str]) -> Self {
         Self::of(|entry| names.contains(&entry.name))

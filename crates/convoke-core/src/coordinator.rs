@@ -13,77 +13,88 @@ use crate::{
 
 pub use leadership::{Fence, LeaderInfo, Leadership, NotLeader};
 
-/// Tells a node whether it leads. `convoke::cluster::Cluster` is one, by Raft; a test or an application may decide
-/// otherwise who leads.
+/// Elects a leader among the nodes of a service.
+///
+/// `convoke::cluster::Cluster` implements it with Raft, and `convoke::nats::Lease` with a lease. A test or an
+/// application can provide its own.
 ///
 /// # Contract
 /// - At most one node leads in a term, and a later leader has a greater term.
-/// - [`leadership`](Self::leadership) turns away from `Leader` before another node can lead: what runs for the leader
-///   is cancelled then, on this node's own clock and without waiting for anybody.
-/// - No call waits beyond the deadline it is given.
+/// - [`leadership`](Self::leadership) changes from `Leader` before another node can lead. This cancels
+///   leader-only work. It must happen by this node's own clock, without waiting for other nodes.
+/// - No call waits beyond its deadline.
+#[doc(alias = "leader election")]
 pub trait Coordinator: Send + Sync + 'static {
-    /// Takes part as this node from now on. Called when the app's node starts, whose transport is open. One that was told
-    /// who it is, and has connections of its own, has nothing to do.
+    /// Starts participating as this node. It is called at startup, after the transport has been opened.
+    ///
+    /// A coordinator that already has its own identity and connections can do nothing here.
     ///
     /// # Errors
-    /// When it cannot work with this transport.
+    /// Returns an error if the coordinator cannot work with this transport.
     fn start(&self, node: &NodeIdentity, transport: &dyn Transport) -> Result<(), Error> {
         let _ = (node, transport);
         Ok(())
     }
 
-    /// Watches who leads, as this node knows it now and from now on. The sender lives as long as the coordinator.
+    /// Returns a receiver for this node's view of the leader. The sender lives as long as the coordinator.
     fn leadership(&self) -> watch::Receiver<Leadership>;
 
-    /// Confirms, by a majority or by a lease that has not ended, that this node leads after the call was made.
+    /// Confirms that this node is the leader at some time after this call, through a majority or an unexpired
+    /// lease.
     fn confirm(&self, deadline: Instant) -> BoxFuture<'_, Result<Fence, NotLeader>>;
 
-    /// Lets something begin that runs for the leader in this term. `None` when the term is over on this node. When
-    /// leadership is handed over, that waits, within bounds, until all tenures of the term are dropped.
+    /// Registers leader-only work in this term. Returns `None` if the term has ended on this node.
+    ///
+    /// A leadership transfer waits a limited time for all tenures of the term to be dropped.
     fn enter(&self, term: u64) -> Option<Tenure> {
         (self.leadership().borrow().term() == Some(term)).then(Tenure::default)
     }
 
-    /// Hands requests to the leader over connections of the cluster's own. `None`: it has none that carry requests, and
-    /// the app's transport does it.
+    /// Returns a forwarder that uses the cluster's own connections. If this returns `None`, the app's
+    /// transport forwards requests.
     fn forwarder(&self) -> Option<Arc<dyn Forwarder>> {
         None
     }
 
-    /// Takes what handles the requests that arrive over these connections. Called when the app's node starts.
+    /// Receives the handler for requests that arrive over the cluster's connections. It is called at startup.
     fn serve_forwarded(&self, requests: ForwardedRequests) {
         drop(requests);
     }
 
-    /// Asks the other members over the cluster's own connections, and gathers what they answer until the deadline. Called when the
-    /// app's transport reaches no other process.
+    /// Queries the other members over the cluster's connections, and collects their replies until the
+    /// deadline.
+    ///
+    /// It is called if the app's transport cannot reach other processes.
     fn ask_members(&self, question: NodeQuestion, deadline: Instant) -> BoxFuture<'_, Vec<NodeAnswer>> {
         let _ = (question, deadline);
         Box::pin(std::future::ready(Vec::new()))
     }
 
-    /// The state of the cluster, as this node sees it. Asks nobody.
+    /// Returns the cluster's health as this node sees it, without contacting other nodes.
     fn health(&self) -> CoordinatorHealth;
 
-    /// Gives leadership to another node, when this one leads and there is one to take it. Called when a node stops,
-    /// after everything that ran for the leader has ended and while the node can still forward to its successor.
+    /// Transfers leadership, if this node is the leader and a successor is available.
+    ///
+    /// It is called during shutdown, after all leader-only work has ended and while the node can still
+    /// forward requests.
     fn resign(&self, deadline: Instant) -> BoxFuture<'_, ()> {
         let _ = deadline;
         Box::pin(async {})
     }
 
-    /// Leaves: [`resign`](Self::resign)s if it still leads, then ends. The last thing a stopping node does.
+    /// Calls [`resign`](Self::resign) if this node is still the leader, and stops. This is the last step of a
+    /// shutdown.
     fn shutdown(&self, deadline: Instant) -> BoxFuture<'_, ()>;
 }
 
-/// A hold on leadership, which something that runs for the leader keeps until it ends.
+/// A guard that leader-only work holds until it finishes.
 #[derive(Default)]
 pub struct Tenure {
     _held: Option<Box<dyn Any + Send + Sync>>,
 }
 
 impl Tenure {
-    /// A tenure that is over when this is dropped.
+    /// Creates a tenure that owns `held` and drops it when the tenure ends.
     pub fn holding(held: impl Any + Send + Sync) -> Self {
         Self { _held: Some(Box::new(held)) }
     }
@@ -98,10 +109,10 @@ impl fmt::Debug for Tenure {
 /// The state of a cluster, as one node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CoordinatorHealth {
-    /// There is a leader, and everybody is there.
+    /// There is a leader, and all members are reachable.
     Up,
-    /// The cluster works, and somebody should look: what is wrong, as a sentence.
+    /// The cluster works but needs attention. The string describes the problem.
     Degraded(String),
-    /// There is no leader, or no majority: what is wrong, as a sentence.
+    /// There is no leader or no majority. The string describes the problem.
     Down(String),
 }

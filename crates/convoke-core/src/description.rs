@@ -8,9 +8,10 @@ use crate::{MessageKind, Never, NodeIdentity, dispatch::HandlerInfo};
 
 pub use crate::contracts::{Components, Contracts, MessageContract};
 
-/// The description of a service, for people and programs. `App::describe` makes it, without connecting to anything.
+/// A description of a service's handlers and messages. `App::describe` creates it without connecting to
+/// anything.
 ///
-/// As JSON it is what `convoke describe` reads; as text it is a table.
+/// `convoke describe` reads its JSON form. Its `Display` form is a table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Description {
@@ -22,7 +23,7 @@ pub struct Description {
     pub namespace: String,
     /// The handlers of the service, by kind and name.
     pub handlers: Vec<Described>,
-    /// The singletons, which run on the leader of its cluster, from when it leads until it leads no more.
+    /// The names of the singletons, which run only on the leader.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub singletons: Vec<String>,
     /// The messages that others exchange with the service, with their schemas.
@@ -45,15 +46,15 @@ pub struct Described {
     /// The schedule of a handler that runs by itself, such as `every day at 00:10 UTC`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
-    /// True if one key is executed once, over all nodes.
+    /// True if the command runs once per idempotency key across all nodes.
     pub idempotent: bool,
     /// The message's type.
     pub message: String,
     /// The reply's type. None for an event.
     pub reply: Option<String>,
-    /// The type it refuses with. None for an event, and for what is never refused.
+    /// The rejection's type. None for an event, and for a message that is never rejected.
     pub error: Option<String>,
-    /// The place of the handler in the source.
+    /// The handler's source location.
     pub at: String,
 }
 
@@ -65,9 +66,9 @@ pub enum Runs {
     OneNode,
     /// On the leader of the service's cluster.
     Leader,
-    /// On each node of the service, also what it missed while it was down.
+    /// On every node of the service. A node also receives the events that it missed while it was down.
     EveryNode,
-    /// On each node, from the stream's beginning at every start.
+    /// On every node, replayed from the beginning of the stream at every start.
     View,
     /// On one node of a group.
     Group(String),
@@ -110,7 +111,7 @@ impl Described {
         }
     }
 
-    /// The nodes on which it runs, as words: `one node, once per key`.
+    /// Describes where the handler runs, such as `one node, once per key`.
     #[must_use]
     pub fn runs_on(&self) -> String {
         if let Some(schedule) = &self.schedule {

@@ -7,23 +7,24 @@ use std::{
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use uuid::Uuid;
 
-/// The data that travels with a message besides its content.
+/// The metadata that accompanies a message's payload.
 #[derive(Clone, Default)]
 pub struct Envelope {
     id: OnceLock<Uuid>, // made on first use: a local call that never asks pays nothing
-    /// The id of the message that started it all. `None`: this one did.
+    /// The ID of the first message in the chain, or `None` if this is the first.
     pub correlation: Option<Uuid>,
-    /// The id of the message that was handled when this one was made.
+    /// The ID of the message whose handler created this one.
     pub causation: Option<Uuid>,
-    /// The time at which the caller stops waiting. `None`: nobody waits.
+    /// The caller's deadline, or `None` if no caller is waiting.
     pub expiry: Option<Expiry>,
-    /// The key under which an idempotent command runs once.
+    /// The idempotency key of a command.
     pub idempotency_key: Option<Box<str>>,
-    /// The node that made the message.
+    /// The node that created the message.
     pub source: Option<Arc<str>>, // shared: each handler has the envelope
-    /// W3C trace context, when the trace is sampled.
+    /// The W3C trace context, if the trace is sampled.
     pub traceparent: Option<Box<str>>,
-    /// True if a node decided that this trace is not sampled. `false` without a `traceparent`: nobody decided yet.
+    /// True if a node decided not to sample this trace. If it is `false` and there is no `traceparent`, no
+    /// decision has been made yet.
     pub unsampled: bool,
     /// The headers that the sender added.
     pub headers: Headers,
@@ -32,8 +33,10 @@ pub struct Envelope {
 /// Room for the compact form of most envelopes; a longer one allocates again.
 const TEXT_CAPACITY: usize = 192;
 
-/// A deadline as it travels: the receiver counts `remaining` from arrival on its own clock and uses
-/// `at` only to drop what lay in a buffer.
+/// A deadline in its wire form.
+///
+/// The receiver counts `remaining` from the message's arrival, on its own clock. It uses the wall-clock time
+/// only to drop messages that were delayed in a buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Expiry {
     /// Time left when the message was sent.
@@ -43,7 +46,7 @@ pub struct Expiry {
 }
 
 impl Expiry {
-    /// How far two nodes' clocks may differ before a fresh message is taken for an expired one.
+    /// The maximum clock skew between nodes. With more skew, a fresh message may be treated as expired.
     pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(30);
 
     /// A deadline `remaining` from now.
@@ -55,7 +58,8 @@ impl Expiry {
         Self { remaining, at_unix_ms: unix_ms.saturating_add(millis(remaining)) }
     }
 
-    /// Returns `true` if it passed longer ago than clocks may differ: the message lay in a buffer.
+    /// Returns `true` if the deadline passed longer ago than the allowed clock skew, which means that the
+    /// message was delayed in a buffer.
     pub fn is_stale(&self) -> bool {
         self.is_stale_at(unix_ms())
     }
@@ -73,15 +77,15 @@ pub(crate) fn unix_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, millis)
 }
 
-/// The reason why a text is no [`Envelope`] header.
+/// An error from parsing an [`Envelope`] header.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("malformed envelope: {0}")]
 pub struct EnvelopeError(&'static str);
 
 impl Envelope {
-    /// Longest text form that is read. A key, a source and three ids fit twice.
+    /// The maximum length of the text form. It is twice the size of a key, a source and three IDs.
     pub const TEXT_BYTES_MAX: usize = 1024;
-    /// Longest idempotency key.
+    /// The maximum length of an idempotency key.
     pub const KEY_BYTES_MAX: usize = 255;
 
     /// An envelope with this id.
@@ -94,20 +98,21 @@ impl Envelope {
         *self.id.get_or_init(Uuid::now_v7)
     }
 
-    /// Makes this the id.
+    /// Sets the message ID.
     pub fn set_id(&mut self, id: Uuid) {
         self.id = OnceLock::from(id);
     }
 
-    /// The correlation that messages caused by this one carry on.
+    /// Returns the correlation ID that messages caused by this one inherit.
     pub fn correlation_or_id(&self) -> Uuid {
         self.correlation.unwrap_or_else(|| self.id())
     }
 
-    /// Checks that a key can travel: 1 to [`KEY_BYTES_MAX`](Self::KEY_BYTES_MAX) visible ASCII characters.
+    /// Checks that an idempotency key has 1 to [`KEY_BYTES_MAX`](Self::KEY_BYTES_MAX) visible ASCII
+    /// characters.
     ///
     /// # Errors
-    /// What is wrong with it, as a sentence.
+    /// Returns a description of the problem.
     pub fn check_key(key: &str) -> Result<(), &'static str> {
         match key.len() {
             0 => Err("an idempotency key must not be empty"),
@@ -120,8 +125,11 @@ impl Envelope {
         }
     }
 
-    /// The compact form for one header: `1 <id> <remaining ms> <at ms> <correlation> <causation> <source> <key>`,
-    /// ids as 22 characters of base64url, `-` for what is absent; and a `0` behind it when the trace is not sampled.
+    /// Formats the envelope as one header:
+    /// `1 <id> <remaining ms> <at ms> <correlation> <causation> <source> <key>`.
+    ///
+    /// IDs are 22 characters of base64url, and `-` marks an absent field. A trailing `0` marks an unsampled
+    /// trace.
     pub fn to_text(&self) -> String {
         let (remaining, at) = self.expiry.map_or((0, 0), |e| (millis(e.remaining), e.at_unix_ms));
         let (source, key) = (self.source.as_deref(), self.idempotency_key.as_deref());
@@ -140,10 +148,11 @@ impl Envelope {
         text
     }
 
-    /// Reads the compact form. Trace context and headers travel beside it.
+    /// Parses the form that [`to_text`](Self::to_text) writes. Trace context and headers are transmitted
+    /// separately.
     ///
     /// # Errors
-    /// When the text is not one; nothing is guessed.
+    /// Returns an error if any part is malformed.
     pub fn from_text(text: &str) -> Result<Self, EnvelopeError> {
         if text.len() > Self::TEXT_BYTES_MAX {
             return Err(EnvelopeError("longer than 1024 bytes"));
@@ -220,22 +229,25 @@ impl fmt::Debug for Envelope {
     }
 }
 
-/// Names and values that a sender adds to a message.
+/// The custom headers of a message.
 ///
-/// Names are kept in lower case. At most [`Headers::COUNT_MAX`] of them, in [`Headers::BYTES_MAX`] bytes.
+/// Names are stored in lower case. A message has at most [`Headers::COUNT_MAX`] headers and
+/// [`Headers::BYTES_MAX`] bytes of them.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Headers(Vec<(Box<str>, Box<str>)>);
 
 impl Headers {
-    /// The most headers that a message may have.
+    /// The maximum number of headers in a message.
     pub const COUNT_MAX: usize = 32;
-    /// The most bytes that names and values may have together.
+    /// The maximum total size of header names and values, in bytes.
     pub const BYTES_MAX: usize = 8 * 1024;
 
-    /// Adds a header, replacing one of the same name. White space around the value is dropped, as wires do.
+    /// Adds a header, replacing any with the same name. Whitespace around the value is trimmed, as it would
+    /// be on the wire.
     ///
     /// # Errors
-    /// When the name is not a token, the value has control characters, or a limit is reached; as a sentence.
+    /// Returns a description if the name is not a token, the value has control characters, or a limit is
+    /// reached.
     pub fn insert(&mut self, name: &str, value: &str) -> Result<(), &'static str> {
         let token = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
         if name.is_empty() || !name.bytes().all(token) {
@@ -255,7 +267,7 @@ impl Headers {
         Ok(())
     }
 
-    /// The value of a header; names are compared in lower case.
+    /// Returns the value of a header. Names are case-insensitive.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| value)
     }

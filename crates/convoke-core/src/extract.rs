@@ -1,6 +1,7 @@
 use crate::{Context, Fault, Mediator, Need, Provide, Wiring};
 
-/// An argument of a `#[handler]` function besides its message and `&Context`.
+/// A type that a `#[handler]` function can take as an argument, in addition to its message and `&Context`.
+#[doc(alias = "extractor")]
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be an argument of a handler",
     label = "not the message, not `&Context`, and not an extractor",
@@ -9,16 +10,16 @@ use crate::{Context, Fault, Mediator, Need, Provide, Wiring};
 pub trait Extract: Sized + Send {
     /// The value that is looked up once, when the app is built.
     type Prepared: Send + Sync + 'static;
-    /// Looks it up. `None` when something is missing; `wiring` has noted what.
+    /// Looks up the prepared value. Returns `None` if a dependency is missing, which `wiring` then reports.
     fn prepare(wiring: &mut Wiring<'_>, need: Need) -> Option<Self::Prepared>;
-    /// Makes the argument for one message.
+    /// Creates the argument for one message.
     ///
     /// # Errors
-    /// A fault, as if the handler had failed with it.
+    /// A fault is treated as if the handler had returned it.
     fn extract(prepared: &Self::Prepared, cx: &Context) -> impl Future<Output = Result<Self, Fault>> + Send;
 }
 
-/// A value of the app's state.
+/// A handler argument that holds a clone of a value added with [`App::state`](crate::App::state).
 #[derive(Debug, Clone)]
 pub struct State<T>(pub T);
 

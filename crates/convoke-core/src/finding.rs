@@ -2,9 +2,9 @@ use std::fmt;
 
 use serde::Serialize;
 
-/// A finding about a server: how it is, how it should be, and what to do.
+/// The result of one server check: the actual state, the expected state and the fix.
 ///
-/// As text it is one sentence for the person who runs the service.
+/// Its `Display` form is one sentence for the operator.
 ///
 /// ```
 /// use convoke_core::health::{Finding, Severity};
@@ -23,30 +23,30 @@ use serde::Serialize;
 pub struct Finding {
     /// The severity of the finding.
     pub severity: Severity,
-    /// The subject of the finding, such as `nats`, `stream CONVOKE_EVENTS` or `redis`.
+    /// The resource that was checked, such as `nats`, `stream CONVOKE_EVENTS` or `redis`.
     pub about: String,
     /// The state that was found.
     pub found: String,
-    /// The state that should be. Empty when it is so.
+    /// The expected state. Empty if the check passed.
     pub expected: String,
-    /// The advice what to do, and what happens otherwise. Empty when nothing is to be done.
+    /// The fix, and the consequence of not applying it. Empty if no action is needed.
     pub remedy: String,
 }
 
-/// The severity of a [`Finding`]. The worst is the greatest.
+/// The severity of a [`Finding`]. More severe values compare as greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// The subject is as it should be.
+    /// The check passed.
     Fine,
-    /// A node starts, and says so in one log line.
+    /// The node starts and logs a warning.
     Warning,
-    /// A node does not start.
+    /// The node fails at startup.
     Error,
 }
 
 impl Severity {
-    /// The word for it.
+    /// Returns the name of this variant in lower case.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -58,46 +58,46 @@ impl Severity {
 }
 
 impl Finding {
-    /// A finding of any severity.
+    /// Creates a finding with any severity.
     #[must_use]
     pub fn new(severity: Severity, about: impl Into<String>, found: impl Into<String>) -> Self {
         let (about, found) = (about.into(), found.into());
         Self { severity, about, found, expected: String::new(), remedy: String::new() }
     }
 
-    /// Something that is as it should be.
+    /// Creates a finding for a check that passed.
     #[must_use]
     pub fn fine(about: impl Into<String>, found: impl Into<String>) -> Self {
         Self::new(Severity::Fine, about, found)
     }
 
-    /// Something that should be otherwise.
+    /// Creates a warning.
     #[must_use]
     pub fn warning(about: impl Into<String>, found: impl Into<String>) -> Self {
         Self::new(Severity::Warning, about, found)
     }
 
-    /// Something a node cannot work with.
+    /// Creates a finding that prevents startup.
     #[must_use]
     pub fn error(about: impl Into<String>, found: impl Into<String>) -> Self {
         Self::new(Severity::Error, about, found)
     }
 
-    /// Sets how it should be.
+    /// Sets the expected state.
     #[must_use]
     pub fn expected(mut self, expected: impl Into<String>) -> Self {
         self.expected = expected.into();
         self
     }
 
-    /// Sets what to do about it.
+    /// Sets the fix.
     #[must_use]
     pub fn remedy(mut self, remedy: impl Into<String>) -> Self {
         self.remedy = remedy.into();
         self
     }
 
-    /// The one sentence that ends a start, when one of these is an error.
+    /// Returns the startup error message if any of the findings is an error.
     #[must_use]
     pub fn refusal(findings: &[Self]) -> Option<String> {
         let errors: Vec<_> = findings.iter().filter(|finding| finding.is_error()).collect();
@@ -110,7 +110,7 @@ impl Finding {
         }
     }
 
-    /// Returns `true` if a node must not start like this.
+    /// Returns `true` if this finding prevents startup.
     #[must_use]
     pub fn is_error(&self) -> bool {
         self.severity == Severity::Error

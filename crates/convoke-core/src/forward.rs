@@ -10,12 +10,14 @@ use crate::{
     BoxFuture, DeliveryError, Incoming, LeaderInfo, Limits, Outgoing, Response, Transport, TransportError,
 };
 
-/// Hands a request to the leader and brings back its answer. `convoke::cluster::Cluster` is one, over its members'
-/// connections; an app takes another with `App::forwarder`.
+/// Forwards a request to the leader and returns its response.
 ///
-/// The request carries everything that its sender gave it, and the time it has left. At the leader it is handed to
-/// [`Mediator::handle_forwarded`](crate::Mediator::handle_forwarded), which never forwards it again. Between the two it
-/// is bytes, which [`frame`](crate::frame) writes and reads:
+/// `convoke::cluster::Cluster` implements it over its members' connections. Set a different forwarder with
+/// `App::forwarder`.
+///
+/// The request carries its whole envelope, including the remaining time. On the leader, pass it to
+/// [`Mediator::handle_forwarded`](crate::Mediator::handle_forwarded), which never forwards it again. Use
+/// [`frame`](crate::frame) to convert requests and responses to and from bytes:
 ///
 /// ```
 /// use bytes::Bytes;
@@ -29,7 +31,7 @@ use crate::{
 /// };
 /// use tokio::{sync::{mpsc, oneshot}, time::{Instant, timeout_at}};
 ///
-/// /// Asks through a channel; a gRPC client or a message queue looks the same.
+/// /// Forwards through a channel. A gRPC client or a message queue would work the same way.
 /// struct ByChannel(mpsc::Sender<(Bytes, oneshot::Sender<Bytes>)>);
 ///
 /// impl Forwarder for ByChannel {
@@ -42,11 +44,11 @@ use crate::{
 ///         Box::pin(async move {
 ///             let request = frame::request(&request)?;
 ///             let (answer, answered) = oneshot::channel();
-///             let away = |_| TransportError::new(TransportErrorKind::Unavailable, leader.to_string());
-///             self.0.try_send((request, answer)).map_err(away)?; // certainly not sent: it is tried again
+///             let unsent = |_| TransportError::new(TransportErrorKind::Unavailable, leader.to_string());
+///             self.0.try_send((request, answer)).map_err(unsent)?; // not sent, so the node retries
 ///             match timeout_at(deadline, answered).await {
-///                 Err(_) => Err(TransportErrorKind::TimedOut.into()), // it may have run
-///                 Ok(Err(_)) => Err(TransportErrorKind::Disconnected.into()), // so it may here
+///                 Err(_) => Err(TransportErrorKind::TimedOut.into()), // the handler may have run
+///                 Ok(Err(_)) => Err(TransportErrorKind::Disconnected.into()), // likewise
 ///                 Ok(Ok(answer)) => frame::read_answer(&answer, &Limits::default()),
 ///             }
 ///         })
@@ -58,7 +60,7 @@ use crate::{
 ///     while let Some((request, answer)) = asked.recv().await {
 ///         let mediator = mediator.clone();
 ///         tokio::spawn(async move {
-///             let _ = answer.send(mediator.handle_forwarded(&request).await); // the other side may be gone
+///             let _ = answer.send(mediator.handle_forwarded(&request).await); // the caller may be gone
 ///         });
 ///     }
 /// }
@@ -68,11 +70,11 @@ use crate::{
     note = "implement `Forwarder` for it: it hands a request to the leader and brings back the answer"
 )]
 pub trait Forwarder: Send + Sync + 'static {
-    /// Asks the leader once and waits for its answer, no longer than the deadline.
+    /// Sends the request to the leader once, and waits for the response until the deadline.
     ///
     /// # Errors
-    /// `Unavailable` only when the request certainly reached nobody: it is tried again then. `Disconnected` and
-    /// `TimedOut` when it may have been carried out.
+    /// Return `Unavailable` only if the request was definitely not delivered, because the node then retries
+    /// it. Return `Disconnected` or `TimedOut` if the handler may have run.
     fn forward<'a>(
         &'a self,
         leader: &'a LeaderInfo,
@@ -98,7 +100,7 @@ impl Forwarder for ByTransport {
 /// Serves a request that was forwarded.
 type ServeForwarded = Arc<dyn Fn(Incoming) -> BoxFuture<'static, Response> + Send + Sync>;
 
-/// Handles requests that other nodes forwarded to this one as to the leader. Keeps no node alive.
+/// Handles requests that followers forwarded to this node. It does not keep the node alive.
 #[derive(Clone)]
 pub struct ForwardedRequests {
     serve: ServeForwarded,
@@ -110,10 +112,10 @@ impl ForwardedRequests {
         Self { serve, limits }
     }
 
-    /// Handles a request that [`frame::request`] wrote; [`frame::read_answer`] reads the answer. A node that does not lead
-    /// answers so and hands it no further.
+    /// Handles a request encoded by [`frame::request`]. Decode the response with [`frame::read_answer`].
     ///
-    /// It runs as a task of its own: whoever stops waiting does not cancel it.
+    /// If this node is not the leader, it returns an error response and does not forward the request again.
+    /// The handler runs in a separate task, so dropping this future does not cancel it.
     pub async fn handle(&self, request: &[u8]) -> Bytes {
         let answered = match frame::read_request(request, &self.limits) {
             Ok(incoming) => {
@@ -125,7 +127,7 @@ impl ForwardedRequests {
         frame::answer(answered)
     }
 
-    /// The bounds of the node's messages.
+    /// Returns the node's payload limits.
     pub fn limits(&self) -> &Limits {
         &self.limits
     }

@@ -2,11 +2,11 @@ use std::{panic::Location, sync::Arc, time::Duration};
 
 use crate::{Context, Message, Outcome, Registry, Schedule, Wiring};
 
-/// Handles messages of type `M`: commands, queries and events alike.
+/// A handler for commands, queries or events of type `M`. The `#[handler]` attribute implements it for you.
 ///
-/// `Slot` is [`Sole`] for everything written by hand. Generated code names [`Slot`]`<M, Self, N>` instead, which
-/// is [`Sole`] for a command or a query, so that a second method for it does not compile, and a type of its own
-/// per method for an event.
+/// In a manual implementation, leave `Slot` as [`Sole`]. Generated code uses [`Slot`]`<M, Self, N>` instead.
+/// For a command or query that resolves to [`Sole`], so a second handler method does not compile. For an
+/// event, each method gets a distinct type.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` does not handle `{M}`",
     label = "no handler for `{M}`",
@@ -54,31 +54,31 @@ pub trait Handlers: Send + Sync + Sized + 'static {
     fn register(self: Arc<Self>, registry: &mut Registry);
 }
 
-/// A service built from the state of the app. Derived.
+/// A service that is constructed from the app's state. Implement it with `#[derive(Service)]`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a service",
     note = "add `#[derive(Service)]` to `{Self}`, or build it yourself and pass it to `App::service`"
 )]
 pub trait Service: Handlers {
-    /// Clones each field out of the state. `None` when something is missing; `wiring` has noted what.
+    /// Clones each field from the state. Returns `None` if a value is missing, which `wiring` then reports.
     fn from_state(wiring: &mut Wiring<'_>) -> Option<Self>;
 }
 
-/// A handler as it was written.
+/// The name, options and source location of a handler.
 #[derive(Debug, Clone, Copy)]
 pub struct HandlerSpec {
-    /// Type of the service; empty for a free function.
+    /// The service's type name. Empty for a free function.
     pub service: &'static str,
     /// Name of the method or function.
     pub method: &'static str,
     /// The options in `#[handler(..)]`.
     pub options: Options,
-    /// The place of the handler in the source.
+    /// The handler's source location.
     pub at: &'static Location<'static>,
 }
 
 impl HandlerSpec {
-    /// A handler written without the macro.
+    /// Creates the specification of a handler that is implemented without the macro.
     ///
     /// ```
     /// # use convoke_core::wiring::{HandlerSpec, Options};
@@ -90,7 +90,8 @@ impl HandlerSpec {
         Self { service, method, options, at: Location::caller() }
     }
 
-    /// `Orders::place`, or `cancel` for a free function. The handler's name in logs, checkpoints and dead letters.
+    /// Returns the name used in logs, checkpoints and dead letters, such as `Orders::place`, or `cancel` for
+    /// a free function.
     pub fn title(&self) -> String {
         if self.service.is_empty() {
             self.method.to_owned()
@@ -103,32 +104,36 @@ impl HandlerSpec {
 /// The options of one `#[handler]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {
-    /// Events: one node of this group handles each, instead of every node.
+    /// For events: the consumer group. One node of the group handles each event, instead of every node.
+    #[doc(alias = "consumer group")]
     pub group: Option<&'static str>,
-    /// Events: fed from the stream's beginning at every start; may not publish or send.
+    /// For events: marks an in-memory projection, which is replayed from the beginning of the stream at every
+    /// start. It cannot publish or send.
+    #[doc(alias = "projection", alias = "read model")]
     pub view: bool,
-    /// Commands and queries: the leader alone handles them.
+    /// For commands and queries: only the leader runs the handler.
     pub leader: Option<Leader>,
-    /// The longest time that one run may take. Default: the app's `handler_timeout`, and never beyond the caller's
-    /// deadline.
+    /// The maximum duration of one attempt. The caller's deadline can shorten it. Default: the app's
+    /// `handler_timeout`.
     pub timeout: Option<Duration>,
-    /// Runs at once on one node. Default: the app's `concurrency`.
+    /// The maximum number of concurrent executions on one node. Default: the app's `concurrency`.
     pub concurrency: Option<usize>,
-    /// The behaviour of an idempotent command when the store is away. Default: refuse.
+    /// For idempotent commands: the policy if the store is unavailable. Default: [`OnStoreError::Refuse`].
     pub on_store_error: OnStoreError,
-    /// Events and enqueued commands: runs that may fault before the message is a dead letter. Default: the
-    /// configuration's `attempts_max`.
+    /// For events and enqueued commands: the number of failed attempts before the message is dead-lettered.
+    /// Default: the configuration's `attempts_max`.
     pub attempts: Option<u32>,
-    /// The pause after the first faulted run; it doubles with each. Default: the configuration's `backoff`.
+    /// The delay after the first failed attempt. It doubles after each attempt. Default: the configuration's
+    /// `backoff`.
     pub backoff: Option<Duration>,
-    /// The fate of later messages of a key whose head is a dead letter. Default: they go on.
+    /// The policy for later messages with the same key as a dead letter. Default: [`OnDead::GoOn`].
     pub on_dead: OnDead,
-    /// Ticks: the times at which the handler runs.
+    /// For ticks: the handler's schedule.
     pub schedule: Option<Schedule>,
 }
 
 impl Options {
-    /// No option given.
+    /// The options of a plain `#[handler]`.
     pub const DEFAULT: Self = Self {
         group: None,
         view: false,
@@ -143,30 +148,30 @@ impl Options {
     };
 }
 
-/// The behaviour of a leader-only handler on a follower.
+/// How a follower treats a request for a leader-only handler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Leader {
-    /// Hands the request to the leader.
+    /// Forwards the request to the leader.
     Forward,
-    /// Refuses with the leader's address.
+    /// Returns an error with the leader's address.
     Reject,
 }
 
-/// The behaviour of an idempotent command when its store cannot be reached.
+/// The policy for an idempotent command if its store is unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnStoreError {
-    /// The caller gets `Unavailable`; nothing runs.
+    /// The caller gets `Unavailable`, and the handler does not run.
     Refuse,
-    /// The handler runs without a claim: a repeat may run again.
+    /// The handler runs without a claim, so a duplicate may run again.
     Proceed,
 }
 
-/// The fate of later messages of a key whose head is a dead letter.
+/// The policy for later messages with the same key as a dead letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnDead {
-    /// Later messages are handled.
+    /// Later messages are handled as usual.
     GoOn,
-    /// Later messages are parked behind it, at most [`PARKED_MAX`](crate::PARKED_MAX) of them, and handled in order
-    /// when it was replayed or dropped. Each keyed message costs a look at the broker.
+    /// Up to [`PARKED_MAX`](crate::PARKED_MAX) later messages are parked. They are handled in order after the
+    /// dead letter is replayed or dropped. Each keyed message costs an extra broker lookup.
     Park,
 }

@@ -1,6 +1,15 @@
-//! The core of Convoke: messages, handlers, behaviours, the mediator, and the traits of transports and stores.
+//! The core of Convoke: messages, handlers, middleware, the mediator, and the transport and store traits.
 //!
-//! It knows no broker and serves no HTTP. Users take the facade crate `convoke`; backends take this one.
+//! Applications should depend on the `convoke` crate, which re-exports everything here and adds the macros
+//! and backends. Depend on this crate directly only to implement a backend. It depends on no broker and
+//! serves no HTTP.
+//!
+//! - [`App`] describes a service, and [`Node`] is a running instance of it.
+//! - [`Mediator`] sends [`Command`]s and [`Query`]s, and publishes [`Event`]s.
+//! - A handler receives a [`Context`] and returns an [`Outcome`].
+//! - [`behavior`] contains the middleware trait and the built-in middleware.
+//! - [`in_process`] contains the default transport and stores, which need no server.
+//! - [`backend`] contains the traits that transports, stores and coordinators implement.
 
 mod about_message;
 mod app;
@@ -79,7 +88,7 @@ pub use start_error::{Error, ErrorKind};
 pub use state::Provide;
 pub use store::Stores;
 
-/// The values that sending, publishing and enqueueing return: each is awaited, and takes options before.
+/// Builders returned by sending, publishing and enqueueing. Set options on them, then await them.
 pub mod request {
     pub use crate::{
         context::{StagedMessage, Step},
@@ -87,7 +96,7 @@ pub mod request {
     };
 }
 
-/// The state of a node and of what it depends on, as `/health` and `convoke doctor` tell it.
+/// The health of a node and its dependencies, as reported by `/health` and `convoke doctor`.
 pub mod health {
     pub use crate::{
         finding::{Finding, Severity},
@@ -97,8 +106,9 @@ pub mod health {
     };
 }
 
-/// The types that `#[handlers]`, `#[handler]` and the derives write, for who registers handlers by hand; and what checking them
-/// gives.
+/// The types behind `#[handlers]`, `#[handler]` and the derives, and the results of the wiring check.
+///
+/// Use them to register handlers without the macros.
 pub mod wiring {
     pub use crate::{
         app::{BuildError, Built},
@@ -127,9 +137,9 @@ use self::{
     wiring::*,
 };
 
-/// A box around any error.
+/// A boxed error of any type.
 pub type BoxError = Box<dyn std::error::Error + std::marker::Send + Sync>;
-/// A future behind one allocation.
+/// A boxed future that is `Send`.
 pub type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + std::marker::Send + 'a>>;
 
 /// Names used by generated code. Not part of the API.

@@ -4,57 +4,59 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{Codec, Never};
 
-/// A command, a query or an event. Derived, not written.
+/// A command, query or event. Implement it by deriving `Command`, `Query` or `Event`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a message",
     label = "not a command, a query or an event",
     note = "add `#[derive(Command)]`, `#[derive(Query)]` or `#[derive(Event)]` to `{Self}`"
 )]
 pub trait Message: Serialize + DeserializeOwned + Clone + Send + Sync + 'static {
-    /// Stable name on the wire, such as `orders.place.v1`.
+    /// The stable wire name, such as `orders.place.v1`.
     const NAME: &'static str;
-    /// Whether one key is executed once, over all nodes. Only commands can be.
+    /// Whether the message runs once per idempotency key across all nodes. Only commands can be idempotent.
     const IDEMPOTENT: bool = false;
-    /// The format in which it travels.
+    /// The wire format.
     const CODEC: Codec = Codec::MessagePack;
     /// The kind of the message.
     type Kind: Kind;
     /// The reply of the handler. `()` for an event.
     type Reply: Serialize + DeserializeOwned + Send + Sync + 'static;
-    /// The error with which the handler refuses. [`Never`] for an event.
+    /// The handler's rejection type. [`Never`] for an event.
     type Error: std::error::Error + Serialize + DeserializeOwned + Send + Sync + 'static;
 
-    /// Messages with equal keys are handled in order.
+    /// Returns the ordering key. Events with equal keys are handled in order. Commands have no ordering
+    /// guarantee.
+    #[doc(alias = "partition key", alias = "ordering key")]
     fn key(&self) -> Option<Cow<'_, str>> {
         None
     }
 
-    /// Checks the content before anything is claimed or handled.
+    /// Validates the message before it is claimed or handled.
     ///
     /// # Errors
-    /// Each violation with the path of its field.
+    /// Returns each violation with the path of its field.
     fn validate(&self) -> Result<(), Invalid> {
         Ok(())
     }
 }
 
-/// The kind as a value.
+/// The kind of a message, as a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MessageKind {
-    /// Changes state.
+    /// A request to change state.
     Command,
-    /// Reads.
+    /// A request to read state.
     Query,
-    /// Happened.
+    /// A notification that something happened.
     Event,
 }
 
 impl MessageKind {
-    /// All of them.
+    /// All kinds.
     pub const ALL: [Self; 3] = [Self::Command, Self::Query, Self::Event];
 
-    /// The word for it.
+    /// Returns the name of this variant in lower case.
     pub fn word(self) -> &'static str {
         match self {
             Self::Command => "command",
@@ -64,24 +66,24 @@ impl MessageKind {
     }
 }
 
-/// The kind as a type. Sealed: there are these.
+/// The kind of a message, as a type. This trait is sealed.
 pub trait Kind: sealed::Sealed + 'static {
     /// The kind as a value.
     const KIND: MessageKind;
 }
 
-/// The kinds, as types.
+/// Marker types for the message kinds.
 pub mod kind {
-    /// Changes state.
+    /// A request to change state.
     #[derive(Debug)]
     pub enum Command {}
-    /// Reads.
+    /// A request to read state.
     #[derive(Debug)]
     pub enum Query {}
-    /// Happened.
+    /// A notification that something happened.
     #[derive(Debug)]
     pub enum Event {}
-    /// A command that a schedule sends, and nobody else.
+    /// A command that only a schedule can send.
     #[derive(Debug)]
     pub enum Tick {}
 }
@@ -107,7 +109,7 @@ impl Kind for kind::Tick {
     const KIND: MessageKind = MessageKind::Command;
 }
 
-/// Changes state. Handled once, by one of the nodes that can.
+/// A request to change state. One of the nodes that have a handler for it handles it.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a command",
     label = "expected a command",
@@ -117,7 +119,8 @@ pub trait Command: Message {}
 #[diagnostic::do_not_recommend]
 impl<M: Message<Kind = kind::Command>> Command for M {}
 
-/// A command that runs once per idempotency key. Derived with `#[command(.., idempotent)]`.
+/// A command that runs once per idempotency key. Derive it with `#[command(.., idempotent)]`.
+#[doc(alias = "deduplication", alias = "exactly once")]
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not idempotent",
     label = "a step may be sent again, so its command must run once per key",
@@ -125,7 +128,7 @@ impl<M: Message<Kind = kind::Command>> Command for M {}
 )]
 pub trait Idempotent: Command {}
 
-/// Reads. Any node answers.
+/// A request to read state. Any node that has a handler for it can reply.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a query",
     label = "expected a query",
@@ -135,7 +138,7 @@ pub trait Query: Message {}
 #[diagnostic::do_not_recommend]
 impl<M: Message<Kind = kind::Query>> Query for M {}
 
-/// Happened. Any number of handlers, no answer.
+/// A notification that something happened. It can have any number of handlers, and has no reply.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not an event",
     label = "expected an event",
@@ -218,7 +221,8 @@ pub mod accepts {
     pub const fn no_schedule<M: NoSchedule>() {}
 }
 
-/// A message whose content breaks its own rules: every violation, with the path of its field.
+/// A validation error that lists each violation with the path of its field.
+#[doc(alias = "validation")]
 #[derive(Debug, Clone, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize, thiserror::Error)]
 #[error("invalid message: {}", .violations.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
 pub struct Invalid {
@@ -226,12 +230,12 @@ pub struct Invalid {
     pub violations: Vec<Violation>,
 }
 
-/// A rule that a field breaks.
+/// A validation failure in one field.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Violation {
     /// Path of the field, such as `items[0].quantity`. Empty for the whole message.
     pub field: String,
-    /// The text that says what is wrong.
+    /// A description of the problem.
     pub message: String,
 }
 
@@ -246,10 +250,10 @@ impl std::fmt::Display for Violation {
 }
 
 impl Invalid {
-    /// The most violations that are reported: the rest would only make an answer long.
+    /// The maximum number of violations that are reported.
     pub const VIOLATIONS_MAX: usize = 32;
 
-    /// An error with one violation.
+    /// Creates an error with one violation.
     ///
     /// ```
     /// let invalid = convoke_core::Invalid::field("items", "must not be empty");
@@ -259,7 +263,7 @@ impl Invalid {
         Self::default().and(field, message)
     }
 
-    /// Adds a violation; dropped when there are [`Invalid::VIOLATIONS_MAX`] already.
+    /// Adds a violation, unless there are already [`Invalid::VIOLATIONS_MAX`] of them.
     #[must_use]
     pub fn and(mut self, field: impl Into<String>, message: impl Into<String>) -> Self {
         if self.violations.len() < Self::VIOLATIONS_MAX {

@@ -5,12 +5,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{BoxError, Message, StoreError, StoreErrorKind, context::WaitEnd};
 
-/// The result of a handler of `M`.
+/// The return type of a handler for `M`: its reply, or a [`Failure`].
 pub type Outcome<M> = Result<<M as Message>::Reply, Failure<<M as Message>::Error>>;
-/// The result of a handler of any event.
+/// The return type of an event handler.
 pub type Handled = Result<(), Failure<Never>>;
 
-/// The refusal of a message that is never refused.
+/// The rejection type of a message that is never rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Never {}
 
@@ -55,22 +55,23 @@ fn is_unprocessable(status: &u16) -> bool {
 }
 
 impl Rejection {
-    /// A refusal with a code and a text. Over HTTP it is a 422.
+    /// Creates a rejection with a code and a message. Its HTTP status is 422.
     pub fn new(code: impl Into<String>, message: impl Into<String>) -> Self {
         Self { code: code.into(), message: message.into(), status: unprocessable() }
     }
 
-    /// A refusal because something is not there: over HTTP a 404.
+    /// Creates a rejection for something that does not exist. Its HTTP status is 404.
     pub fn not_found(code: impl Into<String>, message: impl Into<String>) -> Self {
         Self::new(code, message).status(StatusCode::NOT_FOUND)
     }
 
-    /// A refusal because something is as it is, such as shipped already: over HTTP a 409.
+    /// Creates a rejection for a conflict with the current state, such as an order that has already shipped.
+    /// Its HTTP status is 409.
     pub fn conflict(code: impl Into<String>, message: impl Into<String>) -> Self {
         Self::new(code, message).status(StatusCode::CONFLICT)
     }
 
-    /// Sets the status over HTTP.
+    /// Sets the HTTP status.
     #[must_use]
     pub fn status(mut self, status: StatusCode) -> Self {
         self.status = status.as_u16();
@@ -85,17 +86,21 @@ impl fmt::Display for Rejection {
 }
 impl std::error::Error for Rejection {}
 
-/// Why a handler did not reply.
+/// A handler's error: either a rejection or a fault.
+///
+/// In a handler, `?` turns the message's own error type into a rejection, and any other error into a fault.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Failure<E> {
-    /// An answer: the caller is told, nothing is retried.
+    /// A business error. It is returned to the caller and is not retried.
     Rejected(E),
-    /// Not an answer: a `send` is told so, an event is tried again and then dead-lettered.
+    /// A technical error. `send` returns it to the caller. An event is retried and then dead-lettered.
     Faulted(Fault),
 }
 
-/// An error that is not an answer.
+/// A technical error, as opposed to a business rejection. Events and enqueued commands are retried after a
+/// fault.
+#[doc(alias = "retryable error", alias = "transient error")]
 #[derive(Debug)]
 pub struct Fault(Box<FaultCause>); // one word, so that outcomes stay small
 
@@ -110,7 +115,7 @@ struct FaultCause {
 }
 
 impl Fault {
-    /// A fault with the error that caused it, or a text: `Err(Fault::new("no paper"))?`.
+    /// Creates a fault from an error or a string: `Err(Fault::new("no paper"))?`.
     pub fn new(source: impl Into<BoxError>) -> Self {
         Self(Box::new(FaultCause {
             source: source.into(),
@@ -149,23 +154,24 @@ impl Fault {
     pub(crate) fn wait_end(&self) -> Option<&WaitEnd> {
         self.0.wait.as_ref()
     }
-    /// Returns `true` if nothing failed: the handler waits for an event, and its command comes again.
+    /// Returns `true` if this is not a failure, but a workflow that is waiting for an event and will run
+    /// again.
     pub fn is_waiting(&self) -> bool {
         self.0.wait.is_some()
     }
-    /// The time to wait before the next attempt, when the handler said so.
+    /// Returns the delay before the next attempt, if the handler set one.
     pub fn retry_after(&self) -> Option<Duration> {
         self.0.retry_after
     }
-    /// Returns `true` if no further attempt can help.
+    /// Returns `true` if retrying cannot help.
     pub fn is_poison(&self) -> bool {
         self.0.poison
     }
-    /// The error that caused it.
+    /// Returns the underlying error.
     pub fn source(&self) -> &(dyn std::error::Error + Send + Sync + 'static) {
         &*self.0.source
     }
-    /// The error and what caused it, outermost first.
+    /// Returns the messages of the error and its causes, outermost first.
     pub fn chain(&self) -> Vec<String> {
         let mut texts = Vec::new();
         let mut next: Option<&(dyn std::error::Error + 'static)> = Some(&*self.0.source);
@@ -190,23 +196,25 @@ impl fmt::Display for Fault {
 }
 
 impl<E> Failure<E> {
-    /// A fault from an error that `?` does not take, such as `anyhow::Error` or a boxed one.
+    /// Creates a fault from an error that `?` cannot convert, such as `anyhow::Error` or a boxed error.
     pub fn fault(err: impl Into<BoxError>) -> Self {
         Self::Faulted(Fault::new(err))
     }
-    /// A fault that should be tried again after `delay`.
+    /// Creates a fault that is retried after `delay`.
     pub fn retry_after(delay: Duration, err: impl Into<BoxError>) -> Self {
         let mut fault = Fault::new(err);
         fault.0.retry_after = Some(delay);
         Self::Faulted(fault)
     }
-    /// A fault that no further attempt can cure: an event is dead-lettered at once.
+    /// Creates a fault that is not retried. An event that fails with it is dead-lettered immediately.
+    #[doc(alias = "non-retryable", alias = "permanent error")]
     pub fn poison(err: impl Into<BoxError>) -> Self {
         Self::Faulted(Fault::poison(err))
     }
 }
 
-/// Makes a fault of what `?` does not take in a handler, such as an `anyhow::Error` or a boxed error: `.or_fault()?`.
+/// Adds `.or_fault()?` for errors that `?` cannot convert in a handler, such as `anyhow::Error` or a boxed
+/// error.
 ///
 /// ```
 /// # use convoke_core::{BoxError, Handled};
@@ -221,12 +229,12 @@ impl<E> Failure<E> {
 /// # assert!(handler().is_err());
 /// ```
 pub trait OrFault {
-    /// What there is when nothing failed.
+    /// The `Ok` type.
     type Success;
-    /// Keeps the success; the error becomes a fault.
+    /// Converts the error to a fault.
     ///
     /// # Errors
-    /// The fault.
+    /// Returns a fault if `self` is an error.
     fn or_fault(self) -> Result<Self::Success, Fault>;
 }
 
@@ -238,7 +246,8 @@ impl<T, E: Into<BoxError>> OrFault for Result<T, E> {
     }
 }
 
-/// What `?` takes in a handler: any error. Its name is what the compiler says about everything else.
+/// An error that `?` can convert in a handler. The trait's name appears in compiler errors as a hint to use
+/// `.or_fault()`.
 pub trait NeedsNoOrFault: std::error::Error + Send + Sync + 'static {}
 #[diagnostic::do_not_recommend]
 impl<X: std::error::Error + Send + Sync + 'static> NeedsNoOrFault for X {}

@@ -5,18 +5,20 @@ use uuid::Uuid;
 
 use crate::{BoxFuture, DeadLetter, Subscription, TransportError, fingerprint};
 
-/// Messages of one key that may be parked behind a dead letter; later ones become dead letters themselves.
+/// The maximum number of parked messages per key. Further messages are dead-lettered.
 pub const PARKED_MAX: usize = 1000;
 
-/// A handler and a key that it may hold. All handlers of a subscription that say `on_dead = "park"` hold a key together: the
-/// messages behind it are parked in one line.
+/// Identifies a handler and a key that it may block.
+///
+/// All handlers of a subscription with `on_dead = "park"` block a key together, and share one queue of parked
+/// messages.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ParkingKey {
-    /// The subscription, such as `node.<node>`, as [`DeadLetter::target`] says.
+    /// The subscription in the form of [`DeadLetter::target`], such as `node.<node>`.
     pub target: String,
-    /// The key, in 32 letters and digits: keys may be long, and of any characters.
+    /// A hash of the key as 32 letters and digits, because keys can be long and contain any character.
     pub key: String,
-    /// The handler, likewise.
+    /// A hash of the handler's name, in the same form.
     pub handler: String,
 }
 
@@ -30,42 +32,45 @@ impl ParkingKey {
 /// The state of a key for a handler.
 #[derive(Debug, Clone, Default)]
 pub struct ParkingState {
-    /// The message whose dead letter holds the key: this handler's letter when it has one, else another handler's.
+    /// The dead-lettered message that blocks the key. This handler's dead letter takes precedence over other
+    /// handlers'.
     pub head: Option<Uuid>,
-    /// The handler whose letter it is, as [`ParkingKey::handler`].
+    /// The handler that owns the blocking dead letter, in the form of [`ParkingKey::handler`].
     pub holder: String,
-    /// The first message that is parked, and its number; asked for when nothing holds the key.
+    /// The first parked message and its number. It is looked up only if the key is not blocked.
     pub first: Option<(u64, DeadLetter)>,
 }
 
-/// Keeps what is parked, in order, as long as dead letters are kept.
+/// Stores parked messages in order, for as long as dead letters are retained.
 ///
 /// # Contract
-/// - Every call is atomic, survives the node, and is seen by each call after it, of whatever node.
-/// - Parking a message again under its [identity](DeadLetter::identity) may store a second copy. Whoever takes them out
-///   tells by a claim that it was handled.
+/// - Every call is atomic and durable, and is visible to all later calls from any node.
+/// - Parking a message again with the same [identity](DeadLetter::identity) may store a second copy. The
+///   consumer deduplicates with a claim.
 pub trait ParkingStore: Send + Sync {
-    /// Looks how the key stands for the handler.
+    /// Returns the state of the key for the handler.
     fn look<'a>(
         &'a self,
         place: &'a ParkingKey,
         by: Instant,
     ) -> BoxFuture<'a, Result<ParkingState, TransportError>>;
-    /// The handler's dead letter of this message holds the key from now on; `None`: none of its letters does.
+    /// Records that the handler's dead letter for this message blocks the key. `None` clears the handler's
+    /// block.
     fn hold<'a>(
         &'a self,
         place: &'a ParkingKey,
         head: Option<Uuid>,
         by: Instant,
     ) -> BoxFuture<'a, Result<(), TransportError>>;
-    /// Puts a message at the end of the key's line. `false`: there are [`PARKED_MAX`], or there is no room at all.
+    /// Appends a message to the key's queue. Returns `false` if the queue has [`PARKED_MAX`] messages or the
+    /// store is full.
     fn park<'a>(
         &'a self,
         place: &'a ParkingKey,
         letter: DeadLetter,
         by: Instant,
     ) -> BoxFuture<'a, Result<bool, TransportError>>;
-    /// Takes one away; nothing happens when it is gone.
+    /// Removes a parked message. It does nothing if the message is already gone.
     fn unpark<'a>(
         &'a self,
         place: &'a ParkingKey,

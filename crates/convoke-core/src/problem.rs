@@ -4,7 +4,9 @@ use http::StatusCode;
 
 use crate::{Never, Rejection, Violation};
 
-/// The form of a refusal over HTTP. Implemented for the error enums of your messages; every method has a default.
+/// Maps a rejection to an HTTP problem+json response.
+///
+/// Implement it for your messages' error types. Every method has a default.
 ///
 /// ```
 /// use convoke_core::{Problem, StatusCode};
@@ -27,28 +29,30 @@ use crate::{Never, Rejection, Violation};
 /// }
 /// assert_eq!(ShipOrderError::Shipped.code(), None);
 /// ```
+#[doc(alias = "problem details")]
 #[diagnostic::on_unimplemented(
     message = "`{Self}` does not say how it looks over HTTP",
     label = "this refusal has no HTTP status",
     note = "write `impl convoke::Problem for {Self} {{}}`: it is answered 422 then, or what its `status` says"
 )]
 pub trait Problem: Display {
-    /// The status it is answered with. Default: 422, understood and refused.
+    /// The HTTP status. Default: 422.
     fn status(&self) -> StatusCode {
         StatusCode::UNPROCESSABLE_ENTITY
     }
 
-    /// A word a program can branch on, such as `order.shipped`. Default: none.
+    /// A machine-readable code, such as `order.shipped`. Default: none.
     fn code(&self) -> Option<Cow<'_, str>> {
         None
     }
 
-    /// The name of this kind of problem, the same each time. Default: the words of the status.
+    /// A short title that is the same for every occurrence of this problem. Default: the status's reason
+    /// phrase.
     fn title(&self) -> Cow<'_, str> {
         self.status().canonical_reason().unwrap_or("Refused").into()
     }
 
-    /// The fields it is about, each with what is wrong. Default: none.
+    /// The invalid fields, each with its problem. Default: none.
     fn fields(&self) -> Vec<Violation> {
         Vec::new()
     }

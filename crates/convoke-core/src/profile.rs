@@ -4,8 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::Severity;
 
-/// The profile of the servers: what they must survive. It sets how many copies are declared, and which findings of the
-/// start check end the start.
+/// The durability level that the servers must provide.
+///
+/// The profile sets the number of replicas, and decides which findings of the server check prevent startup.
 ///
 /// ```
 /// use convoke_core::Profile;
@@ -13,29 +14,32 @@ use crate::Severity;
 /// let profile: Profile = "ha".parse().expect("one of the three");
 /// assert_eq!((profile.replicas(), Profile::default()), (3, Profile::Fast));
 /// ```
+#[doc(alias = "durability")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Profile {
-    /// The profile for one server: a crash of the process loses nothing, the loss of the server's disk everything.
+    /// One server. A process crash loses nothing, but losing the server's disk loses everything.
     #[default]
     Fast,
-    /// Three copies: one server may be lost. A power failure of all of them may lose the last moments.
+    /// Three replicas, which tolerate the loss of one server. A power failure on all servers may lose the
+    /// latest writes.
     Ha,
-    /// Three copies, each on disk before it is confirmed: a power failure of all servers loses nothing.
+    /// Three replicas, with each write synced before it is confirmed. A power failure on all servers loses
+    /// nothing.
     Strict,
 }
 
 impl Profile {
-    /// All of them, the weakest first.
+    /// All profiles, from weakest to strongest.
     pub const ALL: [Self; 3] = [Self::Fast, Self::Ha, Self::Strict];
 
-    /// The number of copies of each stream that are declared.
+    /// Returns the number of replicas for each stream.
     #[must_use]
     pub fn replicas(self) -> usize {
         if self == Self::Fast { 1 } else { 3 }
     }
 
-    /// The word for it, as in a configuration.
+    /// Returns the profile's name as it appears in configuration.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -45,7 +49,8 @@ impl Profile {
         }
     }
 
-    /// The severity of a finding that this profile, and every stronger one, does not accept; weaker ones are warned.
+    /// Returns the severity of a finding that is an error from the profile `weakest` upward, and a warning
+    /// below it.
     #[must_use]
     pub fn refuses_from(self, weakest: Self) -> Severity {
         if self >= weakest { Severity::Error } else { Severity::Warning }

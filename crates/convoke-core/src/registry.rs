@@ -27,7 +27,7 @@ pub(crate) struct RegisteredHandler {
 }
 
 impl Registry {
-    /// Adds one handler. Called by generated code, and by hand for a hand-written `impl Handler<M>`.
+    /// Adds one handler. Generated code calls this. Call it yourself for a manual `impl Handler<M>`.
     pub fn add<M: Message, S: 'static, H: Handler<M, S>>(&mut self, handler: Arc<H>, spec: HandlerSpec) {
         let info = HandlerInfo {
             name: M::NAME,

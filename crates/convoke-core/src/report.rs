@@ -1,7 +1,7 @@
-//! What nodes tell about themselves: who is there, what each handles and how fast, and which messages it handled lately.
+//! Node introspection: which nodes are running, their handlers' statistics, and recent message history.
 //!
-//! It works without any telemetry set-up. [`Mediator::node_reports`](crate::Mediator::node_reports) and
-//! [`Mediator::runs_of`](crate::Mediator::runs_of) ask all nodes of a service.
+//! It needs no telemetry setup. [`Mediator::node_reports`](crate::Mediator::node_reports) and
+//! [`Mediator::runs_of`](crate::Mediator::runs_of) query all nodes of a service.
 
 mod activity;
 mod asking;
@@ -26,7 +26,7 @@ pub(crate) use asking::ASK;
 pub(crate) use counters::HandlerCounters;
 use recent_runs::RecentRuns;
 
-/// The report of a node on itself. It has names and figures, and no content of messages.
+/// A node's status and statistics. It contains no message payloads.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeReport {
     /// The service's name.
@@ -39,28 +39,29 @@ pub struct NodeReport {
     pub started_unix_ms: u64,
     /// True if the node is the leader of its service.
     pub leads: bool,
-    /// True if the node was told to stop.
+    /// True if the node is shutting down.
     pub stopping: bool,
-    /// The dependencies of the node with which something is wrong. The texts stay in the node's health.
+    /// The dependencies that have a problem. The descriptions are only in the node's health.
     pub problems: Vec<NodeProblem>,
-    /// The time for which the oldest message in the service's outbox waits, as this node last saw it. `None`: there is no outbox.
+    /// The age of the oldest message in the service's outbox, as this node last observed it. `None` if there
+    /// is no outbox.
     pub outbox_behind_ms: Option<u64>,
     /// The handlers of the node.
     pub handlers: Vec<HandlerReport>,
-    /// The newest chain of messages that this node had a part in.
+    /// The most recent message chain in which this node took part.
     pub latest_chain: Option<MessageChain>,
 }
 
-/// A dependency with which something is wrong.
+/// A dependency that has a problem.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeProblem {
     /// The name of the dependency, such as `nats`.
     pub dependency: String,
-    /// True if the node gets no work until it is mended.
+    /// True if the node is not ready until the problem is fixed.
     pub needed: bool,
 }
 
-/// The report of a node on one of its handlers. All counts are since the node started.
+/// The statistics of one handler on one node, counted since the node started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandlerReport {
     /// The handler, such as `Orders::place`.
@@ -71,25 +72,25 @@ pub struct HandlerReport {
     pub message: String,
     /// The nodes on which each message is handled.
     pub runs_on: Runs,
-    /// The number of runs that began.
+    /// The number of attempts that started.
     pub runs: u64,
-    /// The number of runs that ended with a refusal, which the caller was told.
+    /// The number of attempts that ended in a rejection.
     pub rejected: u64,
-    /// The number of runs that failed.
+    /// The number of attempts that failed.
     pub failed: u64,
-    /// The number of requests that wait for a run.
+    /// The number of queued requests.
     pub queued: u64,
-    /// The time that runs took. Where runs take only microseconds, a sample of them is measured.
+    /// The durations of attempts. Handlers that take only microseconds are sampled.
     #[serde(default, skip_serializing_if = "DurationCounts::is_empty")]
     pub durations: DurationCounts,
-    /// The time from sent to handled: for an event since it was stored, for an enqueued command since it was due, for any other
-    /// request the run alone.
+    /// The end-to-end latencies. They start when an event was stored or an enqueued command was due. For
+    /// other requests they cover only the attempt.
     #[serde(default, skip_serializing_if = "DurationCounts::is_empty")]
     pub latencies: DurationCounts,
 }
 
 impl HandlerReport {
-    /// The report with the counts since an earlier one of the same run of the node.
+    /// Returns the difference from an earlier report. The node must not have restarted in between.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         let mut since = self.clone();
@@ -101,7 +102,7 @@ impl HandlerReport {
         since
     }
 
-    /// Adds the counts of the same handler on another node, which may tell any number.
+    /// Adds the counts of the same handler on another node. Arbitrarily large counts are safe.
     pub fn merge(&mut self, other: &Self) {
         self.runs = self.runs.saturating_add(other.runs);
         self.rejected = self.rejected.saturating_add(other.rejected);

@@ -14,16 +14,17 @@ use crate::{Message, Never, handler::Nth, handler::SlotOf, kind};
 pub(crate) use occurrences::Occurrences;
 pub(crate) use ticks::{ScheduledHandler, send_ticks, wire_name};
 
-/// The message of a handler that runs by a schedule: `#[handler(every = "1d", at = "00:10")]`.
+/// The message that a scheduled handler receives: `#[handler(every = "1d", at = "00:10")]`.
 ///
-/// One node of the service gets the tick of each time. When the handler fails, it runs again as for an enqueued command.
+/// Each tick goes to one node of the service. A failed tick is retried like an enqueued command.
+#[doc(alias = "cron", alias = "timer", alias = "recurring")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Tick {
-    /// The time for which the handler runs.
+    /// The scheduled time of this tick.
     pub due: SystemTime,
-    /// The number of times right before `due` for which it did not run, because no node or no broker was there. Times
-    /// that were skipped do not count. At most 10,000 are counted.
+    /// The number of ticks that were missed immediately before `due`, because no node or no broker was
+    /// available. Skipped ticks are not counted. The maximum is 10,000.
     pub missed: u32,
 }
 
@@ -40,20 +41,20 @@ impl<Owner: ?Sized> SlotOf<Owner> for Tick {
     type Slot<const METHOD: usize> = Nth<METHOD>;
 }
 
-/// The schedule of a handler, as its options say it.
+/// A handler's schedule, as given in its options.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Schedule {
     /// The times at which the handler runs.
     pub times: ScheduleTimes,
-    /// The fate of times at which no node or no broker was there.
+    /// The policy for ticks that were missed because no node or no broker was available.
     pub missed: OnMissed,
 }
 
 /// The times at which a handler runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScheduleTimes {
-    /// After each period of whole seconds, counted from the beginning of 1970 in UTC: every 15 minutes is on the quarters of an
-    /// hour.
+    /// At a fixed interval of whole seconds, aligned to the Unix epoch. For example, a 15-minute interval
+    /// runs on each quarter hour.
     Every(Duration),
     /// Once a day.
     Daily {
@@ -64,7 +65,7 @@ pub enum ScheduleTimes {
         /// The time zone, such as `Europe/Berlin`.
         zone: &'static str,
     },
-    /// By a cron expression of five fields.
+    /// At the times of a five-field cron expression.
     Cron {
         /// The expression, such as `10 0 * * 1-5`.
         expression: &'static str,
@@ -73,12 +74,12 @@ pub enum ScheduleTimes {
     },
 }
 
-/// The fate of times at which no node or no broker was there.
+/// The policy for ticks that were missed because no node or no broker was available.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnMissed {
-    /// The handler runs once, for the latest of them.
+    /// The handler runs once, for the latest missed tick.
     RunOnce,
-    /// The handler runs for none of them.
+    /// The handler skips all missed ticks.
     Skip,
 }
 

@@ -7,21 +7,22 @@ use crate::{BoxError, BoxFuture, Fence, Mediator, node::NodeInner};
 
 pub(crate) use runner::start;
 
-/// Work that one node of a cluster does at a time: the leader. Given to `App::singleton`, as a function or as a type
-/// of your own.
+/// A background task that runs only on the leader. Pass a function or a custom type to `App::singleton`.
 ///
-/// It is dropped when the node leads no more, before another node can lead; so it must not hand its work to tasks
-/// that outlive it, and not block its thread. When it fails or panics it is started again after a pause, as long as
-/// the node leads. When it ends well it rests until the next term.
+/// The task is cancelled when the node loses leadership, before another node can lead. It must not block its
+/// thread or spawn tasks that outlive it.
 ///
-/// What it writes carries its [`fence`](SingletonContext::fence): a process that was stopped and goes on can
-/// run a few instructions before it notices that another node leads, and a store that knows the fence refuses them.
+/// If the task fails or panics, it is restarted after a delay for as long as the node leads. If it succeeds,
+/// it does not run again until the next term.
+///
+/// Include the [`fence`](SingletonContext::fence) in every write. A paused process can resume briefly before
+/// it notices that it has lost leadership. A store that checks the fencing token rejects those writes.
 ///
 /// ```
 /// use convoke_core::{App, BoxError, Singleton, SingletonContext};
 /// use std::time::Duration;
 ///
-/// /// Deletes what nobody came back for.
+/// /// Deletes abandoned records.
 /// struct Sweeper { every: Duration }
 ///
 /// impl Singleton for Sweeper {
@@ -62,16 +63,16 @@ where
     }
 }
 
-/// The value that a singleton may return which is a function: nothing, or a `Result`.
+/// The return type of a singleton function: `()` or a `Result`.
 #[diagnostic::on_unimplemented(
     message = "a singleton returns `()` or a `Result<(), E>`, not `{Self}`",
     note = "the error `E` is any that becomes a `BoxError`"
 )]
 pub trait SingletonOutcome: Send {
-    /// As a result.
+    /// Converts the value to a result.
     ///
     /// # Errors
-    /// What it failed with.
+    /// Returns the singleton's error.
     fn ended(self) -> Result<(), BoxError>;
 }
 
@@ -87,7 +88,7 @@ impl<E: Into<BoxError> + Send> SingletonOutcome for Result<(), E> {
     }
 }
 
-/// The facts about its run, for a singleton.
+/// The context of a running singleton.
 pub struct SingletonContext {
     node: Arc<NodeInner>,
     name: Arc<str>,
@@ -96,23 +97,25 @@ pub struct SingletonContext {
 }
 
 impl SingletonContext {
-    /// The name it was given.
+    /// The singleton's name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The id of this node, which leads.
+    /// The ID of this node, which is the leader.
     pub fn node(&self) -> &str {
         &self.node.identity.node
     }
 
-    /// The fence of the run: the leader's term, and how far the cluster's log reached when the run began. Hand it to
-    /// stores that refuse what comes behind a newer one.
+    /// Returns the fencing token: the leader's term, and the log index at which this attempt started.
+    ///
+    /// Pass it to a store that rejects writes with an older token.
+    #[doc(alias = "fencing token")]
     pub fn fence(&self) -> Fence {
         self.fence
     }
 
-    /// The number of the run in this term, from 1.
+    /// The number of this attempt in the current term, starting at 1.
     pub fn attempt(&self) -> u32 {
         self.attempt
     }

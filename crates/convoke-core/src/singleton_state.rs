@@ -34,11 +34,11 @@ pub struct SingletonHealth {
     pub name: String,
     /// The state of the singleton.
     pub state: SingletonState,
-    /// For how long.
+    /// How long the singleton has been in this state.
     pub since: Duration,
-    /// The number of times that it failed since this node started.
+    /// The number of failures since this node started.
     pub failures: u32,
-    /// The error with which it failed last.
+    /// The most recent error.
     pub last_error: Option<String>,
 }
 
@@ -46,18 +46,18 @@ pub struct SingletonHealth {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SingletonState {
-    /// This node does not lead.
+    /// This node is not the leader.
     Waiting,
-    /// The singleton runs here.
+    /// The singleton is running on this node.
     Running,
-    /// The singleton failed here, and is started again after a pause.
+    /// The singleton failed, and will restart after a delay.
     Pausing,
-    /// The singleton ended well in this term.
+    /// The singleton finished successfully in this term.
     Done,
 }
 
 impl SingletonState {
-    /// The word for it.
+    /// Returns the name of this variant in lower case.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {

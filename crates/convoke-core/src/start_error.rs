@@ -2,19 +2,19 @@ use std::fmt;
 
 use crate::TransportError;
 
-/// Why a node did not start, or ended: one clear text that says what to do.
+/// An error that prevented a node from starting or made it stop. Its message includes the fix.
 pub struct Error {
     kind: ErrorKind,
     text: String,
 }
 
-/// The kind of an error, for callers that branch on it.
+/// The kind of an [`Error`](struct@Error).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// The wiring is wrong; nothing was connected.
+    /// The wiring is invalid. No connection was made.
     Build,
-    /// A broker, a store or the configuration refuses for good.
+    /// A permanent problem with a broker, a store or the configuration.
     Start,
 }
 
@@ -22,11 +22,11 @@ impl Error {
     pub(crate) fn build(text: String) -> Self {
         Self { kind: ErrorKind::Build, text }
     }
-    /// The node cannot run, for this reason.
+    /// Creates a startup error with this message.
     pub fn start(text: impl Into<String>) -> Self {
         Self { kind: ErrorKind::Start, text: text.into() }
     }
-    /// The kind of the error, for callers that branch on it.
+    /// Returns the kind of this error.
     pub fn kind(&self) -> ErrorKind {
         self.kind
     }

@@ -4,7 +4,7 @@ use std::{
     panic::Location,
 };
 
-/// A value the app can hand to services: cloned into each.
+/// A value that can be used as app state. It is cloned into each service that needs it.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be handed to a service",
     label = "needs `Clone`, `Send`, `Sync` and `'static`",
@@ -31,18 +31,18 @@ impl StateMap {
     }
 }
 
-/// A value that somebody needs, and where it says so.
+/// A request for a state value, with its source location.
 #[derive(Debug, Clone, Copy)]
 pub struct Need {
     /// The service or function.
     pub owner: &'static str,
     /// The field or argument that needs it.
     pub part: &'static str,
-    /// The place of that in the source.
+    /// The source location of the field or argument.
     pub at: &'static Location<'static>,
 }
 
-/// Reads the state while services are built, and notes what is missing.
+/// Provides state values while services are built, and records any that are missing.
 #[derive(Debug)]
 pub struct Wiring<'a> {
     state: &'a StateMap,

@@ -12,7 +12,7 @@ use crate::{
     behavior::{Next, PipelineLink, PipelineStage, Wrap},
 };
 
-/// The rest of a handler's pipeline as a tower service. What a layer wraps.
+/// The rest of a handler's pipeline as a tower service, for layers to wrap.
 #[derive(Clone)]
 pub struct NextService(Arc<PipelineLink>);
 

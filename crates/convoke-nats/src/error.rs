@@ -5,22 +5,23 @@ use convoke_core::{
     backend::transport::{TransportError, TransportErrorKind},
 };
 
-/// NATS could not be used.
+/// An error from configuring or using NATS.
 #[derive(Debug)]
 pub struct Error {
     kind: ErrorKind,
     source: BoxError,
 }
 
-/// The kind of an error, for callers that branch on it.
+/// The kind of an [`Error`](struct@Error).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// The configuration cannot work: a malformed address, a file that cannot be read.
+    /// The configuration is invalid, for example a malformed URL or an unreadable file.
     Config,
-    /// The server, or what it holds, does not allow it: credentials, version, a stream that differs.
+    /// The server rejected the credentials, has an unsupported version, or holds a stream with different
+    /// settings.
     Refused,
-    /// The server is away.
+    /// The server is unavailable.
     Unavailable,
 }
 
@@ -34,7 +35,7 @@ impl Error {
     pub(crate) fn unavailable(source: impl Into<BoxError>) -> Self {
         Self { kind: ErrorKind::Unavailable, source: source.into() }
     }
-    /// The kind of the error, for callers that branch on it.
+    /// Returns the kind of this error.
     pub fn kind(&self) -> ErrorKind {
         self.kind
     }

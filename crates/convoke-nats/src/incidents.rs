@@ -13,23 +13,24 @@ use tokio::time::Instant;
 const TOLD_FOR: Duration = Duration::from_secs(60);
 const KINDS: usize = 7;
 
-/// The number of incidents of each kind since the transport was made, for a metrics exporter.
+/// Counts of incidents since the transport was created, for a metrics exporter.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counters {
-    /// Messages that the client dropped because they were not read fast enough. A hint: in a storm not each one is told.
+    /// Messages that the client dropped because they were not read fast enough. Under heavy load this may
+    /// undercount.
     pub messages_dropped: u64,
-    /// Messages that a stream, an account or a server had no room for.
+    /// Messages that were rejected because a stream, account or server was full.
     pub no_room: u64,
-    /// Requests for events that the server refused by one of its limits.
+    /// Pull requests that the server rejected because of a limit.
     pub pulls_refused: u64,
-    /// Times that this process stood still, or its runtime was blocked.
+    /// Times that this process was paused or its runtime was blocked.
     pub stalls: u64,
-    /// Requests that were refused because they lay in a buffer meanwhile, longer than their callers waited.
+    /// Requests that were rejected because they expired in a buffer during such a stall.
     pub stale_requests: u64,
     /// Times that this node left a queue group because its handlers were stuck.
     pub stuck: u64,
-    /// Requests that were refused because their answers were wanted where no inbox is.
+    /// Requests that were rejected because their reply subject was not an inbox.
     pub foreign_replies: u64,
 }
 

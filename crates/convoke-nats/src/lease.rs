@@ -41,9 +41,10 @@ const TTL: Duration = Duration::from_secs(4);
 /// Below that a busy machine loses its lease, beyond it a service is without a leader for too long.
 const TTL_LIMITS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
 
-/// Says which node of a service leads, by a lease that is kept in NATS. For singletons and handlers of the leader without
-/// a Raft cluster: two nodes and one NATS server will do. It uses the connection of the app's
-/// [`Transport`](crate::Transport).
+/// Elects a service's leader with a lease stored in NATS.
+///
+/// Use it for singletons and leader handlers without a Raft cluster. Two nodes and one NATS server are
+/// enough. It shares the connection of the app's [`Transport`](crate::Transport).
 ///
 /// ```no_run
 /// # use convoke_core::{App, SingletonContext};
@@ -56,8 +57,10 @@ const TTL_LIMITS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(6
 /// # }
 /// ```
 ///
-/// When the leader dies, another node leads as soon as the lease is over; when it stops, at once. While NATS is away for
-/// longer than the lease nobody leads. The first leader of a new service begins one lease after its start.
+/// If the leader dies, another node takes over when the lease expires. If the leader shuts down gracefully,
+/// another node takes over immediately. There is no leader while NATS is unavailable for longer than the
+/// lease. A new service gets its first leader one lease period after it starts.
+#[doc(alias = "leader election")]
 pub struct Lease {
     ttl: Duration,
     http: Option<String>,
@@ -72,21 +75,21 @@ impl Default for Lease {
 }
 
 impl Lease {
-    /// The lease of the service that the app is.
+    /// Creates a lease for the app's service.
     pub fn new() -> Self {
         Self { ttl: TTL, http: None, standing: Arc::default(), task: Mutex::default() }
     }
 
-    /// Sets for how long the leader leads after NATS last confirmed it, and so how soon another node leads when it dies.
-    /// From 1 s to 1 min; what is beyond counts as the nearest. Default: 4 s.
+    /// Sets how long leadership lasts after NATS last confirmed it. This is also the failover time if the
+    /// leader dies. The value is clamped to between 1 s and 1 min. Default: 4 s.
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl.clamp(TTL_LIMITS[0], TTL_LIMITS[1]);
         self
     }
 
-    /// Sets the base URL of this node's HTTP server, to which callers are sent while it leads, such as
-    /// `http://10.0.0.1:8081`.
+    /// Sets the base URL of this node's HTTP server, such as `http://10.0.0.1:8081`. Callers are redirected
+    /// to it while this node is the leader.
     #[must_use]
     pub fn http(mut self, url: impl Into<String>) -> Self {
         self.http = Some(url.into());

@@ -26,16 +26,17 @@ const DISCOVERY: &str = "$SRV.>";
 /// as an empty request there, which purges a stream.
 const REFUSED: Bytes = Bytes::from_static(br#"{"filter":"convoke-doctor","seq":"none"}"#);
 
-/// The subjects that the nodes of a service publish and subscribe to.
+/// The subjects that a service's nodes publish and subscribe to.
 ///
-/// [`Display`](fmt::Display) writes them as `permissions` of a user in the configuration of `nats-server`.
+/// [`Display`](fmt::Display) formats them as a user's `permissions` block for the `nats-server`
+/// configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Permissions {
     /// The service.
     pub service: String,
-    /// The prefix of the inboxes of its nodes, their [`inbox_prefix`](crate::Config::inbox_prefix): nobody else may
-    /// read their answers.
+    /// The [`inbox_prefix`](crate::Config::inbox_prefix) that the nodes must use, so that other services
+    /// cannot read their replies.
     pub inbox_prefix: String,
     /// The subjects to which its nodes may publish.
     pub publish: Vec<String>,
@@ -43,13 +44,14 @@ pub struct Permissions {
     pub subscribe: Vec<String>,
 }
 
-/// The permissions that the nodes of a service of this description need.
+/// Returns the NATS permissions that the described service needs.
 ///
-/// The boundary is the account, one for each namespace. Within it services trust each other: they send each other what
-/// they like, and read what is stored. None may change or delete a stream, nor speak in the server's name.
+/// The security boundary is the NATS account, with one account per namespace. Services in an account trust
+/// each other. They can send each other any message and read stored data. They cannot modify or delete
+/// streams, or impersonate the server.
 ///
 /// # Errors
-/// When the namespace, the service or a wire name cannot be used with NATS.
+/// Returns an error if the namespace, the service or a wire name is not valid in NATS.
 pub fn permissions(description: &Description) -> Result<Permissions, Error> {
     let names = NodeSubjects::of_service(&description.namespace, &description.service)?;
     let (service, inbox_prefix) = (names.service.clone(), names.inbox_prefix());

@@ -56,10 +56,13 @@ pub(crate) fn declared(config: &StoresConfig, copies: usize) -> [serde_json::Val
 /// The time for which a start waits for the server before it goes on without.
 const START_WAIT: Duration = Duration::from_secs(3);
 
-/// The stores of a node, in NATS. Cloning is cheap and shares the connection.
+/// Idempotency and inbox stores on NATS key-value buckets. Cloning is cheap and shares the connection.
 ///
-/// What their user needs is among the [`permissions`](crate::permissions()) of its service. What a single server may lose on a power cut, as it writes to disk every two minutes unless
-/// `sync_interval` is `always`, is lost here too; with three replicas a majority would have to lose it.
+/// The service's [`permissions`](crate::permissions()) include everything that these stores need.
+///
+/// The stores are only as durable as the server. Unless `sync_interval` is `always`, a server syncs to disk
+/// every two minutes, so a power failure can lose recent writes. With three replicas, a majority would have
+/// to lose them.
 ///
 /// ```no_run
 /// # async fn start() -> Result<(), convoke_nats::Error> {
@@ -86,20 +89,20 @@ struct StoresInner {
 }
 
 impl Stores {
-    /// Connects with the defaults to one server, or to several with commas between them.
+    /// Connects with the default configuration to one server URL, or several separated by commas.
     ///
-    /// Returns also while the server cannot be reached: `ping` tells when it can.
+    /// This succeeds even if the server is unreachable, and keeps connecting in the background.
     ///
     /// # Errors
-    /// When an address is malformed.
+    /// Returns an error if a URL is malformed.
     pub async fn connect(url: impl AsRef<str>) -> Result<Self, Error> {
         Self::connect_with(Config::new(url), StoresConfig::default()).await
     }
 
-    /// Connects as configured. Returns also while the server cannot be reached.
+    /// Connects with this configuration. This succeeds even if the server is unreachable.
     ///
     /// # Errors
-    /// When the configuration cannot work: a malformed address, a file that cannot be read.
+    /// Returns an error if the configuration is invalid, for example a malformed URL or an unreadable file.
     pub async fn connect_with(config: Config, stores: StoresConfig) -> Result<Self, Error> {
         stores.check()?;
         let link = ServerConnection::connect(&config).await?;

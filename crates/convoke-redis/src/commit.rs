@@ -14,12 +14,12 @@ const PARTS_MAX: usize = 512;
 /// Bytes of the keys and values of all commits of one handler.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Writes of an application that join the commit of its handler, by `cx.commit_with`: they are made in one step with
-/// the outcome and with what the handler stages, or not at all.
+/// Redis writes that are committed atomically with a handler's outcome and staged messages. Pass them to
+/// `cx.commit_with`.
 ///
-/// A condition sees what earlier commits of the same handler write. When one does not hold, nothing is written and the
-/// handler runs again; after 16 times in a row it is a fault. A write to a key of another type is refused, and nothing is
-/// written either.
+/// If a condition fails, nothing is written and the handler runs again. After 16 consecutive conflicts, the
+/// attempt ends in a fault. A condition sees the writes of the handler's earlier `Commit`s. A write to a key
+/// of a different type fails, and nothing is written.
 ///
 /// ```
 /// # use convoke_core::{Context, backend::store::StoreError};
@@ -27,13 +27,14 @@ const BYTES_MAX: usize = 4 * 1024 * 1024;
 /// use convoke_redis::Commit;
 ///
 /// let stock = redis.key(format!("stock:{sku}"));
-/// cx.commit_with(Commit::new().if_at_least(&stock, 2).add(&stock, -2))?; // each command takes its two once
+/// cx.commit_with(Commit::new().if_at_least(&stock, 2).add(&stock, -2))?; // applied once per command
 /// # Ok(())
 /// # }
 /// ```
 ///
-/// In a Redis Cluster one step reaches one hash slot. There every key carries the tag that `cx.commit_tag()` tells, as in
-/// `format!("orders:{tag}:order:{}", cx.id())`, so that it lies beside the outcome.
+/// On Redis Cluster, a commit can use only the outcome's hash slot. Every key must contain the tag from
+/// `cx.commit_tag()`, as in `format!("orders:{tag}:order:{}", cx.id())`.
+#[doc(alias = "transaction")]
 #[derive(Clone, Default)]
 #[must_use = "it is written by `cx.commit_with`"]
 pub struct Commit {
@@ -49,37 +50,37 @@ struct CommitPart {
 }
 
 impl Commit {
-    /// Makes an empty commit.
+    /// Creates an empty commit.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Only when there is no such key.
+    /// Requires that the key does not exist.
     pub fn if_absent(self, key: &str) -> Self {
         self.when(key, "absent", ["", ""])
     }
 
-    /// Only when there is such a key.
+    /// Requires that the key exists.
     pub fn if_present(self, key: &str) -> Self {
         self.when(key, "present", ["", ""])
     }
 
-    /// Only when a string has this value.
+    /// Requires that a string has this value.
     pub fn if_value(self, key: &str, value: impl AsRef<[u8]>) -> Self {
         self.when(key, "value", [value.as_ref(), b""])
     }
 
-    /// Only when a field of a hash has this value.
+    /// Requires that a hash field has this value.
     pub fn if_field(self, key: &str, field: &str, value: impl AsRef<[u8]>) -> Self {
         self.when(key, "field", [field.as_bytes(), value.as_ref()])
     }
 
-    /// Only when an integer is this or more. A key that is not there counts as 0.
+    /// Requires that an integer is at least `least`. A missing key counts as 0.
     pub fn if_at_least(self, key: &str, least: i64) -> Self {
         self.when(key, "at_least", [least.to_string().as_str(), ""])
     }
 
-    /// Adds to an integer, which is 0 when the key is not there. What would go beyond 2^53 on either side is refused.
+    /// Adds to an integer. A missing key counts as 0. The commit fails if the result would be beyond ±2^53.
     pub fn add(self, key: &str, amount: i64) -> Self {
         self.then(key, "INCRBY", [amount.to_string()])
     }
@@ -89,7 +90,7 @@ impl Commit {
         self.then(key, "SET", [value])
     }
 
-    /// Deletes a key, whatever it holds.
+    /// Deletes a key of any type.
     pub fn delete(self, key: &str) -> Self {
         self.then(key, "DEL", [""; 0])
     }
@@ -105,7 +106,7 @@ impl Commit {
         self.then(key, "HDEL", fields)
     }
 
-    /// Adds a member to a sorted set, or moves it.
+    /// Adds a member to a sorted set, or updates its score.
     pub fn sorted_add(self, key: &str, score: f64, member: impl AsRef<[u8]>) -> Self {
         self.then(key, "ZADD", [score.to_string().as_bytes(), member.as_ref()])
     }
@@ -125,7 +126,7 @@ impl Commit {
         self.then(key, "SREM", [member])
     }
 
-    /// Lets a key expire.
+    /// Sets a key's TTL.
     pub fn expire(self, key: &str, after: Duration) -> Self {
         self.then(key, "PEXPIRE", [ms(after).to_string()])
     }

@@ -9,7 +9,7 @@ use convoke_core::{Profile, backend::duration};
 
 use crate::Error;
 
-/// How the stores reach Redis, and where they keep things there.
+/// The configuration of the Redis connection and key layout.
 ///
 /// ```
 /// use std::time::Duration;
@@ -23,39 +23,44 @@ use crate::Error;
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Config {
-    /// `redis://[user:password@]host[:port][/database]`, or `rediss://` for TLS. Several URLs of one cluster are
-    /// separated by commas. Default: `redis://127.0.0.1:6379`.
+    /// `redis://[user:password@]host[:port][/database]`, or `rediss://` for TLS. Separate the URLs of a
+    /// cluster with commas. Default: `redis://127.0.0.1:6379`.
     pub url: String,
     /// Whether the server is a Redis Cluster. Implied by several URLs. Default: false.
     pub cluster: bool,
-    /// What the server must survive, which decides what the start check refuses. Default: `fast`.
+    /// The required durability, which sets the strictness of the startup check. Default: `fast`.
     pub profile: Profile,
-    /// Says that the server runs with `appendfsync always`, where it does not let us look. Default: false.
+    /// Confirms that the server runs with `appendfsync always`, for servers that hide their configuration.
+    /// Default: false.
     pub fsync_confirmed: bool,
-    /// What every key begins with. Letters, digits, `.`, `-`, `_` and `:`. Default: `convoke`.
+    /// The prefix of every key. It may contain letters, digits, `.`, `-`, `_` and `:`. Default: `convoke`.
     pub key_prefix: String,
-    /// Over how many hash slots the keys are spread, 1 to 1024. All nodes must agree, for good. Default: 64.
+    /// The number of hash slots over which keys are spread, from 1 to 1024. It must be the same on all nodes
+    /// and can never change. Default: 64.
     pub partitions: u16,
-    /// How long a call may take, with its repeats. Default: 1 s.
+    /// The time limit for a call, including its retries. Default: 1 s.
     #[serde(deserialize_with = "duration::deserialize")]
     pub command_timeout: Duration,
-    /// How long one attempt of a call that may be repeated takes. Default: 500 ms.
+    /// The time limit for one attempt of a retryable call. Default: 500 ms.
     #[serde(deserialize_with = "duration::deserialize")]
     pub attempt_timeout: Duration,
-    /// How long connecting may take, with TLS and authentication. Default: 1 s.
+    /// The time limit for connecting, including TLS and authentication. Default: 1 s.
     #[serde(deserialize_with = "duration::deserialize")]
     pub connect_timeout: Duration,
-    /// After how many attempts in a row without an answer a new connection is made; 0 for never. Default: 3.
+    /// The number of consecutive timeouts after which the connection is replaced. 0 disables this.
+    /// Default: 3.
     pub watchdog_timeouts: u32,
-    /// How often somebody who waits for an outcome looks himself, in case a wake-up got lost. Default: 250 ms.
+    /// How often a caller that is waiting for an outcome polls for it, in case a notification was lost.
+    /// Default: 250 ms.
     #[serde(deserialize_with = "duration::deserialize")]
     pub poll_interval: Duration,
-    /// How long a claim without an outcome is remembered after its lease. Less than 1 s counts as 1 s. Default: 24 h.
+    /// How long a claim without an outcome is kept after its lease expires. Values below 1 s count as 1 s.
+    /// Default: 24 h.
     #[serde(deserialize_with = "duration::deserialize")]
     pub abandoned_retention: Duration,
-    /// The certificate authority the server's certificate is checked against, as a PEM file. Default: public ones.
+    /// The PEM file of the certificate authority to trust. Default: the public roots.
     pub tls_ca: Option<PathBuf>,
-    /// Our own certificate, as a PEM file.
+    /// The client certificate, as a PEM file.
     pub tls_cert: Option<PathBuf>,
     /// The private key of `tls_cert`, as a PEM file.
     pub tls_key: Option<PathBuf>,
@@ -93,83 +98,83 @@ impl Config {
         self.cluster || self.url.contains(',')
     }
 
-    /// The defaults, with a server.
+    /// Creates the default configuration for this server.
     #[must_use]
     pub fn new(url: impl Into<String>) -> Self {
         Self { url: url.into(), ..Self::default() }
     }
 
-    /// Says that the server is a Redis Cluster.
+    /// Marks the server as a Redis Cluster.
     #[must_use]
     pub fn cluster(mut self) -> Self {
         self.cluster = true;
         self
     }
 
-    /// Sets what the server must survive.
+    /// Sets the required durability.
     #[must_use]
     pub fn profile(mut self, profile: Profile) -> Self {
         self.profile = profile;
         self
     }
 
-    /// Says that the server runs with `appendfsync always`, where it does not let us look.
+    /// Confirms that the server runs with `appendfsync always`, for servers that hide their configuration.
     #[must_use]
     pub fn fsync_confirmed(mut self) -> Self {
         self.fsync_confirmed = true;
         self
     }
 
-    /// Sets what every key begins with.
+    /// Sets the prefix of every key.
     #[must_use]
     pub fn key_prefix(mut self, prefix: impl Into<String>) -> Self {
         self.key_prefix = prefix.into();
         self
     }
 
-    /// Sets over how many hash slots the keys are spread.
+    /// Sets the number of hash slots over which keys are spread.
     #[must_use]
     pub fn partitions(mut self, partitions: u16) -> Self {
         self.partitions = partitions;
         self
     }
 
-    /// Sets how long a call may take, with its repeats.
+    /// Sets the time limit for a call, including its retries.
     #[must_use]
     pub fn command_timeout(mut self, timeout: Duration) -> Self {
         self.command_timeout = timeout;
         self
     }
 
-    /// Sets how long one attempt of a call may take.
+    /// Sets the time limit for one attempt of a call.
     #[must_use]
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
         self.attempt_timeout = timeout;
         self
     }
 
-    /// Sets how long connecting may take.
+    /// Sets the time limit for connecting.
     #[must_use]
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
         self
     }
 
-    /// Sets after how many attempts in a row without an answer a new connection is made; 0 for never.
+    /// Sets the number of consecutive timeouts after which the connection is replaced. 0 disables this.
     #[must_use]
     pub fn watchdog_timeouts(mut self, timeouts: u32) -> Self {
         self.watchdog_timeouts = timeouts;
         self
     }
 
-    /// Sets how often somebody who waits for an outcome looks himself.
+    /// Sets how often a caller that is waiting for an outcome polls for it.
     #[must_use]
     pub fn poll_interval(mut self, interval: Duration) -> Self {
         self.poll_interval = interval;
         self
     }
 
-    /// Sets how long a claim without an outcome is remembered after its lease.
+    /// Sets how long a claim without an outcome is kept after its lease expires.
     #[must_use]
     pub fn abandoned_retention(mut self, retention: Duration) -> Self {
         self.abandoned_retention = retention;
@@ -183,7 +188,7 @@ impl Config {
         self
     }
 
-    /// Sets our own certificate and its private key.
+    /// Sets the client certificate and its private key.
     #[must_use]
     pub fn tls_client(mut self, certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         self.tls_cert = Some(certificate.into());

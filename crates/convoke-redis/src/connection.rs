@@ -8,7 +8,7 @@ use crate::pool::{RedisOperation, WatchedConnection};
 use crate::reply::unexpected;
 use crate::script::LuaScript;
 
-/// An application's own way to the Redis of the stores: one connection, with its deadlines and its watchdog.
+/// The stores' Redis connection, for your own commands. It uses the same timeouts and reconnection watchdog.
 ///
 /// ```no_run
 /// # async fn count(stores: convoke_redis::Stores) -> Result<(), convoke_core::backend::store::StoreError> {
@@ -17,14 +17,14 @@ use crate::script::LuaScript;
 /// let connection = stores.connection();
 /// let orders: u64 = connection.query(redis::cmd("INCR").arg(connection.key("orders"))).await?;
 ///
-/// // May run twice as well as once, so it survives a lost answer.
+/// // This script is idempotent, so it can be retried after a lost response.
 /// let script = LuaScript::new("return redis.call('SET', KEYS[1], ARGV[1])");
 /// connection.repeating().invoke::<()>(&script, &["orders:last"], &[b"o-1"]).await?;
 /// # Ok(())
 /// # }
 /// ```
 ///
-/// Blocking commands such as `BLPOP` have no place here: everybody would wait behind them.
+/// Do not use blocking commands such as `BLPOP`. They would block every other call on the shared connection.
 #[derive(Debug, Clone)]
 pub struct Connection {
     link: Arc<WatchedConnection>,
@@ -37,14 +37,17 @@ impl Connection {
         Self { link, prefix: prefix.into(), repeats: false }
     }
 
-    /// A key for the application, such as `shop:app:stock`. It begins with the `key_prefix` of the stores, so that namespaces do not
-    /// share it, and a user of the access list may use it.
+    /// Returns an application key, such as `shop:app:stock`.
+    ///
+    /// The key starts with the stores' `key_prefix`, so namespaces do not share it and the Redis ACL permits
+    /// it.
     pub fn key(&self, name: impl fmt::Display) -> String {
         format!("{}:app:{name}", self.prefix)
     }
 
-    /// The connection for commands that may run several times as well as once: they are repeated after a lost answer,
-    /// until `command_timeout` is over.
+    /// Returns a connection that retries after a lost response, until `command_timeout` expires. Use it only
+    /// for idempotent commands.
+    #[doc(alias = "retry")]
     #[must_use]
     pub fn repeating(&self) -> Self {
         Self { link: Arc::clone(&self.link), prefix: Arc::clone(&self.prefix), repeats: true }
@@ -53,18 +56,17 @@ impl Connection {
     /// Runs one command.
     ///
     /// # Errors
-    ///
-    /// `Unavailable` when there was no answer in `command_timeout`: unless this is [`repeating`](Self::repeating),
-    /// nobody knows whether it ran. `Refused` when the server said no, or answered something else than a `T`.
+    /// - `Unavailable` if there was no response within `command_timeout`. The command may or may not have
+    ///   run. To retry it automatically, use [`repeating`](Self::repeating).
+    /// - `Refused` if the server returned an error, or a value that is not a `T`.
     pub async fn query<T: FromRedisValue>(&self, cmd: &Cmd) -> Result<T, StoreError> {
         self.run(RedisOperation::Command(cmd)).await
     }
 
-    /// Runs a script. In a cluster all its keys must carry one hash tag.
+    /// Runs a script. On Redis Cluster, all its keys must have the same hash tag.
     ///
     /// # Errors
-    ///
-    /// As [`query`](Self::query).
+    /// The same as [`query`](Self::query).
     pub async fn invoke<T: FromRedisValue>(
         &self,
         script: &LuaScript,

@@ -3,9 +3,9 @@ use std::fmt;
 use convoke_core::{BoxError, backend::store::StoreError};
 use redis::{ErrorKind as Redis, RedisError, ServerErrorKind as Server};
 
-/// Redis cannot be used as it is configured, or could not be asked.
+/// An error from configuring or reaching Redis.
 ///
-/// The text is one sentence for the person who starts the service. It never holds credentials.
+/// The message is one sentence for the operator. It never contains credentials.
 #[derive(Debug)]
 pub struct Error {
     kind: ErrorKind,
@@ -13,17 +13,17 @@ pub struct Error {
     source: Option<BoxError>,
 }
 
-/// The kind of an error, for callers that branch on it.
+/// The kind of an [`Error`](struct@Error).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// The configuration is wrong, whatever the server says.
+    /// The configuration is invalid.
     Invalid,
-    /// The server refused the credentials, or one side the other's certificate.
+    /// The server rejected the credentials, or a TLS certificate was rejected.
     Unauthorized,
-    /// The server is one we cannot work with.
+    /// The server is not supported.
     Unsupported,
-    /// The server could not be reached. This may pass.
+    /// The server is unreachable. This may be temporary.
     Unavailable,
 }
 
@@ -49,7 +49,7 @@ impl Error {
         self
     }
 
-    /// The kind of the error, for callers that branch on it.
+    /// Returns the kind of this error.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         self.kind

@@ -14,7 +14,7 @@ use crate::reply::ReplyParts;
 use crate::script::{LuaScript, ScriptCall};
 use crate::stores::Stores;
 
-/// The largest checkpoint that is stored.
+/// The maximum size of a checkpoint.
 pub const CHECKPOINT_BYTES_MAX: usize = 1024 * 1024;
 /// The time for which a checkpoint outlives its last write.
 const RETENTION: Duration = Duration::from_secs(60 * 24 * 60 * 60);

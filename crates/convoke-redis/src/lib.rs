@@ -1,15 +1,21 @@
-//! Convoke on Redis: who runs what, how it ended, how far each handler has come, and what it staged with that.
+//! Redis-backed idempotency, inbox and outbox stores. Enable the `redis` feature of `convoke` and use this
+//! crate as `convoke::redis`.
 //!
 //! ```no_run
 //! # async fn start() -> Result<(), convoke_redis::Error> {
 //! let stores = convoke_redis::Stores::connect("redis://127.0.0.1:6379").await?;
-//! let for_the_app: convoke_core::Stores = stores.clone().into();
+//! let app = convoke_core::App::new("orders").stores(stores.clone()).state(stores.connection());
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! Every change is one command or one Lua script, so it is atomic. In a Redis Cluster its keys share one hash
-//! slot. What Redis itself may lose, such as writes that were not replicated before a fail-over, is lost here too.
+//! - [`Stores`] connects to Redis, and [`Config`] holds its settings.
+//! - [`Commit`] adds your own writes to a handler's commit.
+//! - [`Connection`] runs your own commands and scripts.
+//!
+//! Every change is one command or one Lua script, so it is atomic. On Redis Cluster, all keys of a change
+//! share one hash slot. The stores are only as durable as Redis. For example, a failover loses writes that
+//! were not replicated yet.
 
 mod check;
 mod claims;
@@ -39,7 +45,7 @@ pub use script::LuaScript;
 pub use slot::Slot;
 pub use stores::Stores;
 
-/// The client underneath, for the commands given to [`Connection::query`].
+/// The underlying client, for building the commands that [`Connection::query`] takes.
 pub use redis::{self, cmd};
 
 /// The input of people, for fuzzers. Not part of the API.

@@ -33,7 +33,7 @@ struct ServiceOutbox {
 }
 
 impl Stores {
-    /// The outbox of a service in a namespace, to be looked at.
+    /// Returns a handle for inspecting a service's outbox.
     ///
     /// ```no_run
     /// # async fn look(stores: convoke_redis::Stores) -> Result<(), convoke_core::backend::store::StoreError> {

@@ -7,9 +7,9 @@ use redis::{Arg, Cmd, RedisWrite};
 const ARGS_CAPACITY: usize = 32;
 const BYTES_CAPACITY: usize = 768;
 
-/// A Lua script, called by its hash.
+/// A Lua script that is called by its hash.
 ///
-/// The server forgets scripts when it restarts or fails over. The source is sent again when it asks for it.
+/// Redis forgets scripts when it restarts or fails over. The source is then resent automatically.
 #[derive(Clone)]
 pub struct LuaScript {
     source: Arc<str>,
@@ -23,7 +23,7 @@ pub(crate) struct ScriptCall<'a> {
 }
 
 impl LuaScript {
-    /// A script from its source.
+    /// Creates a script from its source.
     #[must_use]
     pub fn new(source: &str) -> Self {
         let hash = redis::Script::new(source).get_hash().into();

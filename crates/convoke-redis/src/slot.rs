@@ -1,9 +1,9 @@
 use std::fmt;
 
-/// A slot of those over which the stores spread what they keep. Keys that carry its tag lie beside a record there, also
-/// in a Redis Cluster, and can change with it in one step.
+/// One of the slots over which the stores spread their records.
 ///
-/// A slot is a small number, so an id can carry it: then whoever has the id finds the key.
+/// A key that contains a slot's tag can be changed atomically with the records in that slot, even on Redis
+/// Cluster. A slot is a small number, so you can embed it in an ID and later derive the key from that ID.
 ///
 /// ```
 /// use convoke_redis::Slot;
@@ -15,13 +15,13 @@ use std::fmt;
 pub struct Slot(u16);
 
 impl Slot {
-    /// The slot of a number, below the configuration's `partitions`.
+    /// Returns the slot with this number, which must be below the configuration's `partitions`.
     #[must_use]
     pub const fn new(number: u16) -> Self {
         Self(number)
     }
 
-    /// The slot whose tag a key carries; also that of a tag itself, as `cx.commit_tag()` tells it.
+    /// Returns the slot whose tag appears in a key. It also accepts a bare tag from `cx.commit_tag()`.
     #[must_use]
     pub fn of(key: &str) -> Option<Self> {
         let (_, rest) = key.split_once('{')?;
@@ -36,7 +36,7 @@ impl Slot {
         self.0
     }
 
-    /// The tag that a key carries to lie in the slot, braces and all.
+    /// Returns the slot's hash tag, including the braces.
     #[must_use]
     pub fn tag(self) -> String {
         format!("{{p{:02}}}", self.0)

@@ -22,7 +22,7 @@ use crate::reply::ReplyParts;
 use crate::script::ScriptCall;
 use crate::waiters::RecordWaiters;
 
-/// The stores of a node, in Redis. Cloning is cheap and shares the connection.
+/// Idempotency, inbox and outbox stores on Redis. Cloning is cheap and shares the connection.
 #[derive(Clone)]
 pub struct Stores {
     pub(crate) inner: Arc<RedisStoresInner>,
@@ -52,15 +52,15 @@ impl Stores {
         Self::connect_with(Config::new(url)).await
     }
 
-    /// Connects, and returns also when Redis cannot be reached yet: `ping` tells when it can.
+    /// Connects with this configuration. This succeeds even if Redis is unreachable. Use `ping` to check the
+    /// connection.
     ///
-    /// What a user of an access list needs stands in `docs/security/redis-acl.conf`. A command that is missing ends the
-    /// start by its name.
+    /// `docs/security/redis-acl.conf` lists the permissions that the Redis user needs. If one is missing,
+    /// startup fails with the command's name.
     ///
     /// # Errors
-    ///
-    /// What will not pass by itself: a wrong configuration, refused credentials or certificates, and a server we
-    /// cannot work with.
+    /// Returns an error for a permanent problem: an invalid configuration, rejected credentials or
+    /// certificates, or an unsupported server.
     pub async fn connect_with(config: Config) -> Result<Self, Error> {
         Self::connected(config).await
     }
@@ -100,16 +100,16 @@ impl Stores {
         }
     }
 
-    /// Looks at the server: its version, its configuration, and whether it was used with other settings before.
+    /// Checks the server's version and configuration, and whether it was previously used with different
+    /// settings.
     ///
     /// # Errors
-    ///
-    /// When the server could not be asked.
+    /// Returns an error if the server cannot be queried.
     pub async fn check(&self) -> Result<Vec<Finding>, Error> {
         examine(&self.inner.link, &self.inner.keys).await
     }
 
-    /// The connection for the application's own keys.
+    /// Returns a connection for your own keys.
     #[must_use]
     pub fn connection(&self) -> Connection {
         Connection::new(Arc::clone(&self.inner.link), self.inner.keys.prefix())

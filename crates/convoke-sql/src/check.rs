@@ -15,10 +15,11 @@ pub(crate) const SCHEMA_VERSION: i64 = 1;
 static VERSION: Statement = Statement::new("SELECT version FROM convoke_schema WHERE id = 1");
 
 impl<D: SqlDatabase> Stores<D> {
-    /// Compares a database with what nodes need, and changes nothing. What is fine is told as well.
+    /// Checks that a database meets the nodes' requirements, without changing anything. The result also
+    /// includes the checks that passed.
     ///
     /// # Errors
-    /// When the database cannot be asked.
+    /// Returns an error if the database cannot be queried.
     pub async fn check(pool: &Pool<D>) -> Result<Vec<Finding>, Error> {
         examine(pool).await
     }

@@ -2,9 +2,9 @@ use std::fmt;
 
 use convoke_core::{BoxError, backend::store::StoreError};
 
-/// The database cannot be used as it is, or could not be asked.
+/// An error from preparing or reaching the database.
 ///
-/// The text is one sentence for the person who starts the service. It never holds credentials.
+/// The message is one sentence for the operator. It never contains credentials.
 #[derive(Debug)]
 pub struct Error {
     kind: ErrorKind,
@@ -12,15 +12,15 @@ pub struct Error {
     source: Option<BoxError>,
 }
 
-/// The kind of an error, for callers that branch on it.
+/// The kind of an [`Error`](struct@Error).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// The database has no tables of Convoke, or those of another version.
+    /// Convoke's tables are missing, or belong to a different version.
     Unprepared,
-    /// The database refused something for good, such as the credentials.
+    /// The database permanently rejected an operation or the credentials.
     Refused,
-    /// The database could not be reached. This may pass.
+    /// The database is unreachable. This may be temporary.
     Unavailable,
 }
 
@@ -38,7 +38,7 @@ impl Error {
         Self { kind, message: format!("{what}: {error}"), source: Some(error.into()) }
     }
 
-    /// The kind of the error, for callers that branch on it.
+    /// Returns the kind of this error.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         self.kind

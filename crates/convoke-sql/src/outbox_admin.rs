@@ -47,7 +47,7 @@ struct ServiceOutbox<D: SqlDatabase> {
 }
 
 impl<D: SqlDatabase> Stores<D> {
-    /// The outbox of a service in a namespace, to be looked at.
+    /// Returns a handle for inspecting a service's outbox.
     #[must_use]
     pub fn outbox(&self, namespace: &str, service: &str) -> impl OutboxAdmin + use<D> {
         ServiceOutbox { stores: self.clone(), scope: format!("{namespace}:{service}") }

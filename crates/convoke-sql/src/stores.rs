@@ -27,7 +27,8 @@ pub(crate) const IDLE_MAX: Duration = Duration::from_secs(5);
 
 static SCHEMA: Statement = Statement::new(include_str!("schema.sql"));
 
-/// The stores of a node, in the database of the service. Cloning is cheap and shares the connections.
+/// Idempotency, inbox and outbox stores in your service's database. Cloning is cheap and shares the
+/// connections.
 pub struct Stores<D: SqlDatabase> {
     pub(crate) inner: Arc<SqlStoresInner<D>>,
 }
@@ -40,12 +41,12 @@ pub(crate) struct SqlStoresInner<D: SqlDatabase> {
 }
 
 impl<D: SqlDatabase> Stores<D> {
-    /// Makes the tables of Convoke where they are missing. Several nodes may do it at once.
+    /// Creates Convoke's tables if they are missing. Several nodes can call it concurrently.
     ///
-    /// Teams with migrations of their own apply what [`schema`](Self::schema) says.
+    /// If you manage migrations yourself, apply [`schema`](Self::schema) instead.
     ///
     /// # Errors
-    /// When the database cannot be reached, or does not let us make tables.
+    /// Returns an error if the database is unreachable or denies permission to create tables.
     pub async fn migrate(pool: &Pool<D>) -> Result<(), Error> {
         let failed = |error| Error::of("the tables of Convoke could not be made", error);
         let mut connection = pool.acquire().await.map_err(failed)?;
@@ -56,19 +57,21 @@ impl<D: SqlDatabase> Stores<D> {
         }
     }
 
-    /// The statements that make the tables.
+    /// Returns the SQL statements that create the tables.
     #[must_use]
     pub fn schema() -> &'static str {
         SCHEMA.text(&D::DIALECT).trim_start()
     }
 
-    /// The stores in the database of this pool. Succeeds also while the database is away; the node's health says when it
-    /// is back.
+    /// Creates stores in this pool's database. This succeeds even if the database is unreachable, and the
+    /// node's health then reports the outage.
     ///
-    /// On Postgres the stores open up to 22 connections of their own, so that handlers which hold all of yours do not hold them up.
+    /// On Postgres, the stores open up to 22 additional connections, so that they keep working if handlers
+    /// exhaust your pool.
     ///
     /// # Errors
-    /// When the tables are missing or of another version, and when the database refuses us for good.
+    /// Returns an error if the tables are missing or belong to a different version, or if the database
+    /// permanently rejects the connection.
     pub async fn connect(pool: &Pool<D>) -> Result<Self, Error> {
         let pools = D::pools(pool);
         let outcome_queue = OutcomeQueue::start(pools.outcomes.clone());

@@ -20,9 +20,9 @@ use crate::{
     stores::{IDLE_MAX, within},
 };
 
-/// A transaction that commits with the outcome of the handler and with the events it publishes: all of it, or nothing.
+/// A handler argument for a transaction that commits atomically with the handler's outcome and events.
 ///
-/// There is nothing to call at the end. When the handler refuses or fails, the transaction is rolled back.
+/// You do not call `commit`. If the handler returns a rejection or a fault, the transaction is rolled back.
 ///
 /// ```
 /// # #[cfg(feature = "postgres")] mod example {
@@ -38,7 +38,8 @@ use crate::{
 /// # }
 /// ```
 ///
-/// The app has the stores twice: `.stores(stores.clone()).state(stores)`.
+/// Add the stores to the app both as stores and as state: `.stores(stores.clone()).state(stores)`.
+#[doc(alias = "transaction", alias = "transactional outbox")]
 pub struct Tx<D: SqlDatabase> {
     /// `None` only while it is dropped.
     transaction: Option<Transaction<'static, D>>,
@@ -111,11 +112,13 @@ impl<D: SqlDatabase> Extract for Tx<D> {
 }
 
 impl<D: SqlDatabase> Stores<D> {
-    /// Begins a transaction that commits with the outcome of the running handler, for code that the handler calls. Each run
-    /// may begin one, and must drop it before the handler returns.
+    /// Starts a transaction that commits with the running handler's outcome. Use it in code that the handler
+    /// calls.
+    ///
+    /// Each attempt can start one transaction, and must drop it before the handler returns.
     ///
     /// # Errors
-    /// When the database cannot be reached, and in a `view`, which writes nothing.
+    /// Returns an error if the database is unreachable, or if the handler is a `view`, which cannot write.
     pub async fn begin(&self, cx: &Context) -> Result<Tx<D>, StoreError> {
         // Handlers may queue for a connection until their deadline, unless their pool gives up before.
         let begun = timeout_at(
@@ -134,10 +137,10 @@ impl<D: SqlDatabase> Stores<D> {
 }
 
 impl<D: SqlDatabase> Tx<D> {
-    /// Undoes what was written, at once. The handler may go on, and begin another transaction.
+    /// Rolls the transaction back immediately. The handler can continue and start another transaction.
     ///
     /// # Errors
-    /// When the database does not answer. Nothing stays written then, either.
+    /// Returns an error if the database does not respond. The writes are discarded in that case too.
     pub async fn rollback(mut self) -> Result<(), StoreError> {
         *self.handed_over.stage.lock() = TransactionStage::RolledBack;
         match self.transaction.take() {

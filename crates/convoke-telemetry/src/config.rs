@@ -9,7 +9,7 @@ use crate::{Error, Telemetry, logs, otlp};
 /// The variable that says what is logged.
 const LOG_FILTER: &str = "CONVOKE_LOG";
 
-/// How a process logs, traces and measures.
+/// The configuration of a process's logs, traces and metrics.
 #[derive(Debug, Clone)]
 #[must_use = "nothing starts before `start`"]
 pub struct Config {
@@ -20,19 +20,20 @@ pub struct Config {
     pub(crate) logs: bool,
 }
 
-/// How log lines look. Command lines and variables say `text` or `json`.
+/// The format of log lines. In flags and environment variables, write `text` or `json`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// For machines: one object per line.
+    /// One JSON object per line.
     Json,
 }
 
 impl Config {
-    /// The configuration of a service with this name, for which `OTEL_SERVICE_NAME` may say another one. `CONVOKE_LOG` says
-    /// what is logged, such as `warn,convoke_cluster=debug`. Default: `info`.
+    /// Creates the configuration for a service. `OTEL_SERVICE_NAME` overrides the name.
+    ///
+    /// `CONVOKE_LOG` sets the log filter, such as `warn,convoke_cluster=debug`. Default: `info`.
     pub fn new(service: impl Into<String>) -> Self {
         let log_filter = std::env::var(LOG_FILTER).unwrap_or_else(|_| "info".to_owned());
         Self {
@@ -44,35 +45,37 @@ impl Config {
         }
     }
 
-    /// Says what is logged, in place of `CONVOKE_LOG`.
+    /// Sets the log filter, overriding `CONVOKE_LOG`.
     pub fn log_filter(mut self, filter: impl Into<String>) -> Self {
         self.log_filter = filter.into();
         self
     }
 
-    /// Says how log lines look. Default: [`LogFormat::Text`].
+    /// Sets the log format. Default: [`LogFormat::Text`].
     pub fn log_format(mut self, format: LogFormat) -> Self {
         self.log_format = format;
         self
     }
 
-    /// Has log lines go to standard error. Default: standard output.
+    /// Writes logs to standard error instead of standard output.
     pub fn log_to_stderr(mut self) -> Self {
         self.log_to_stderr = true;
         self
     }
 
-    /// Leaves the log lines to the application's own logger.
+    /// Installs no logger, so that you can install your own.
     pub fn without_logs(mut self) -> Self {
         self.logs = false;
         self
     }
 
-    /// Starts logs, traces and metrics. Once for each process, and before its first node: one that starts earlier has no
-    /// metrics.
+    /// Starts logs, traces and metrics.
+    ///
+    /// Call it once per process, before the first node starts. A node that starts earlier has no metrics.
     ///
     /// # Errors
-    /// When the log filter or the address of the collector is malformed, or this process has a logger already.
+    /// Returns an error if the log filter or the collector's address is malformed, or if the process already
+    /// has a logger.
     pub fn start(self) -> Result<Telemetry, Error> {
         let resource = self.resource();
         let traces = otlp::traces(&resource)?;

@@ -2,7 +2,7 @@ use opentelemetry_otlp::ExporterBuildError;
 use opentelemetry_sdk::error::OTelSdkError;
 use tracing_subscriber::{filter::ParseError, util::TryInitError};
 
-/// Logs, traces or metrics cannot be started.
+/// An error from starting logs, traces or metrics.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -11,13 +11,13 @@ pub enum Error {
     LogFilter {
         /// The filter.
         filter: String,
-        /// What is wrong with it.
+        /// The parse error.
         source: ParseError,
     },
-    /// This process has log lines already: start telemetry once, and no other logger.
+    /// The process already has a logger. Start telemetry only once, and install no other logger.
     #[error("this process has a logger already: start telemetry once, and no other logger")]
     LoggerTaken(#[source] TryInitError),
-    /// Where traces and metrics are to go cannot be used.
+    /// The exporter for traces and metrics could not be created.
     #[error("traces and metrics cannot be sent ({0}): look at the variables `OTEL_EXPORTER_OTLP_*`")]
     Exporter(#[from] ExporterBuildError),
     /// The metrics cannot be collected.

@@ -1,22 +1,25 @@
-//! Logs, traces and metrics of a Convoke service, after one call.
+//! Sets up logs, traces and metrics for a Convoke service with one call.
+//!
+//! Enable the `telemetry` feature of `convoke` and use this crate as `convoke::telemetry`. `convoke::run`
+//! calls it for you.
 //!
 //! ```
 //! # #[tokio::main]
 //! # async fn main() -> Result<(), convoke_telemetry::Error> {
 //! use axum::Router;
 //!
-//! // First of all: a node that starts earlier has no metrics.
+//! // Call this first: a node that starts earlier has no metrics.
 //! let telemetry = convoke_telemetry::start("orders")?;
 //! let router: Router = Router::new().merge(telemetry.metrics_route()); // GET /metrics
 //! // .. the service runs ..
-//! telemetry.stop().await; // sends what is left
+//! telemetry.stop().await; // flushes pending data
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! Log lines go where [`Config`] says. Traces and metrics are sent by OTLP over HTTP when `OTEL_EXPORTER_OTLP_ENDPOINT` is
-//! set, and nowhere otherwise; the metrics are at `/metrics` in any case. The other `OTEL_` variables mean what OpenTelemetry
-//! says, such as `OTEL_SERVICE_NAME` and `OTEL_TRACES_SAMPLER`.
+//! [`Config`] controls the logs. Traces and metrics are exported by OTLP over HTTP only if
+//! `OTEL_EXPORTER_OTLP_ENDPOINT` is set. Prometheus metrics are always available at `/metrics`. Other `OTEL_`
+//! variables, such as `OTEL_SERVICE_NAME` and `OTEL_TRACES_SAMPLER`, have their standard meaning.
 mod config;
 mod error;
 mod log_lines;
@@ -36,15 +39,16 @@ use prometheus::{Registry, TextEncoder};
 pub use config::{Config, LogFormat};
 pub use error::Error;
 
-/// Starts logs, traces and metrics as the environment says: see [`Config`].
+/// Starts logs, traces and metrics, configured by environment variables. See [`Config`].
 ///
 /// # Errors
-/// When the environment is wrong, or this process has them already.
+/// Returns an error if a variable is invalid or telemetry has already been started.
+#[doc(alias = "opentelemetry", alias = "tracing", alias = "logging")]
 pub fn start(service: impl Into<String>) -> Result<Telemetry, Error> {
     Config::new(service).start()
 }
 
-/// The logs, traces and metrics of this process. Cloning is cheap.
+/// A handle to this process's logs, traces and metrics. Cloning it is cheap.
 #[derive(Debug, Clone)]
 pub struct Telemetry {
     registry: Registry,
@@ -54,13 +58,15 @@ pub struct Telemetry {
 }
 
 impl Telemetry {
-    /// `GET /metrics`, for Prometheus.
+    /// Serves Prometheus metrics at `GET /metrics`.
+    #[doc(alias = "prometheus")]
     pub fn metrics_route<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
         let registry = self.registry.clone();
         Router::new().route("/metrics", get(async move || metrics(&registry)))
     }
 
-    /// Sends what is left, which takes at most five seconds. Call it after the last node has stopped.
+    /// Flushes pending traces and metrics, which takes at most five seconds. Call it after the last node has
+    /// stopped.
     pub async fn stop(self) {
         let Self { meters, traces, .. } = self;
         // Each blocks its thread until the collector has answered.

@@ -18,11 +18,13 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The same under faults: leases run out, calls time out, pauses grow.
 const SETTLE_TIMEOUT_UNDER_FAULTS: Duration = Duration::from_secs(600);
 
-/// A production app on a bus of its own: the same pipeline, and everything is encoded and decoded, so that what
-/// works here works on the wire.
+/// Runs a production app on a private in-process bus, for tests.
 ///
-/// It is a [`Mediator`], too: `app.send(..)`, `app.query(..)`, `app.publish(..)`. Under
-/// `#[tokio::test(start_paused = true)]` time stands still and retries cost none.
+/// The app uses its normal pipeline, and every message is encoded and decoded, so tests also find
+/// serialization errors.
+///
+/// A `TestApp` works as a [`Mediator`], so you can call `app.send(..)`, `app.query(..)` and
+/// `app.publish(..)`. With `#[tokio::test(start_paused = true)]`, retry delays take no real time.
 ///
 /// ```
 /// # use convoke_core::{App, Command, Context, Handler, Outcome, wiring::{HandlerSpec, Options}};
@@ -35,6 +37,7 @@ const SETTLE_TIMEOUT_UNDER_FAULTS: Duration = Duration::from_secs(600);
 /// assert!(app.dead_letters().is_empty());
 /// # }
 /// ```
+#[doc(alias = "test harness")]
 pub struct TestApp {
     node: Node,
     mediator: Mediator,
@@ -44,8 +47,10 @@ pub struct TestApp {
 }
 
 impl TestApp {
-    /// A test app to be set up: with faults, for which its node may have to be started again and again. What outlives
-    /// the node, such as a database, is made before and cloned into each app.
+    /// Creates a builder for a test app with fault injection.
+    ///
+    /// The closure builds the app again each time its node crashes. Create anything that must outlive the
+    /// node, such as a database, outside the closure and clone it into each app.
     ///
     /// ```
     /// # use convoke_core::App;
@@ -61,20 +66,20 @@ impl TestApp {
         Setup::new(Arc::new(app))
     }
 
-    /// Starts the app, whatever transport and stores it was made with: those are replaced.
+    /// Starts the app, replacing its transport and stores with in-process ones.
     ///
     /// # Panics
-    /// When the app cannot be built; with every problem and its place.
+    /// Panics if the app cannot be built. The message lists every problem with its source location.
     pub async fn start(app: App) -> Self {
         let place = InProcess::new();
         place.bus().encode_always();
         Self::start_on(app, place, stores_in_process()).await
     }
 
-    /// Starts another node beside this one, on the same bus and stores. Name it with `App::node`.
+    /// Starts another node on the same bus and stores. Give it a different ID with `App::node`.
     ///
     /// # Panics
-    /// As [`start`](Self::start).
+    /// The same as [`start`](Self::start).
     pub async fn start_beside(&self, app: App) -> Self {
         Self::start_on(app, self.place.another_node(), self.stores.clone()).await
     }
@@ -85,11 +90,11 @@ impl TestApp {
         Self { mediator: node.mediator(), node, place, stores, faulty: None }
     }
 
-    /// Stops the node in order and starts another app in its place, without faults: the bus, the stores and what was
-    /// published meanwhile are still there.
+    /// Shuts the node down gracefully and starts `app` in its place, without fault injection. The bus, the
+    /// stores and all published events are kept.
     ///
     /// # Panics
-    /// As [`start`](Self::start).
+    /// The same as [`start`](Self::start).
     pub async fn restart(self, app: App) -> Self {
         let Self { node, place, stores, faulty, .. } = self;
         if let Some(faulty) = faulty {
@@ -99,22 +104,24 @@ impl TestApp {
         Self::start_on(app, place, stores).await
     }
 
-    /// The running node. Under faults the one that this test's calls go out from: it stands beside the app's, which
-    /// comes and goes.
+    /// Returns the running node. With fault injection, this is the separate node that sends the test's calls,
+    /// because the app's node may crash and restart.
     pub fn node(&self) -> &Node {
         &self.node
     }
 
-    /// The view of the bus, and the faults it can make.
+    /// Returns a handle for inspecting the bus and injecting duplicate deliveries.
     pub fn bus(&self) -> Bus {
         self.place.bus()
     }
 
-    /// Waits until every request is answered and every event is settled by every consumer. It counts; it does
-    /// not wait a while.
+    /// Waits until every request has a response and every consumer has settled every event.
+    ///
+    /// It tracks in-flight messages instead of sleeping.
     ///
     /// # Panics
-    /// When that takes more than 60 s of the test's time, 600 s under faults: a handler hangs, or events go in circles.
+    /// Panics after 60 s of test time, or 600 s with fault injection. This usually means that a handler hangs
+    /// or that events form a cycle.
     pub async fn settled(&self) {
         let bus = self.place.bus();
         let (limit, rests) = match &self.faulty {
@@ -127,12 +134,12 @@ impl TestApp {
         assert!(rests.is_ok(), "the app does not come to rest within {limit:?}");
     }
 
-    /// The faults so far, by their seed, in order. Empty without faults.
+    /// Lists the faults injected so far, in order.
     pub fn faults(&self) -> Vec<String> {
         self.faulty.as_ref().map(FaultyNode::made).unwrap_or_default()
     }
 
-    /// The number of times that the app's node died of its faults.
+    /// Returns the number of injected crashes of the app's node.
     pub fn deaths(&self) -> usize {
         self.faulty.as_ref().map_or(0, FaultyNode::deaths)
     }
@@ -147,17 +154,17 @@ impl TestApp {
         self.bus().sent()
     }
 
-    /// The messages that no handler could handle.
+    /// Returns the dead-lettered messages.
     pub fn dead_letters(&self) -> Vec<DeadLetter> {
         self.bus().dead_letters()
     }
 
-    /// From now on every event is delivered twice at once.
+    /// Delivers every later event twice, concurrently.
     pub fn deliver_twice(&self) {
         self.bus().faults().deliver_twice(true);
     }
 
-    /// From now on every event is delivered again after it was handled, as after a lost acknowledgement.
+    /// Delivers every later event again after it is handled, as after a lost acknowledgement.
     pub fn redeliver(&self) {
         self.bus().faults().redeliver(true);
     }

@@ -13,8 +13,9 @@ use convoke_core::{
 };
 use tokio::{sync::watch, time::Instant};
 
-/// Leaders by decree, for tests of what a leader does. Also a coordinator for a program that is told by somebody
-/// else who leads, such as an operator.
+/// A coordinator in which you choose the leader, for testing leader-only code.
+///
+/// You can also use it in a program whose leader is chosen externally, for example by an operator.
 ///
 /// ```
 /// use convoke_core::backend::coordinator::Coordinator;
@@ -39,7 +40,7 @@ struct ElectionPoll {
     leader: Option<String>,
 }
 
-/// The view of one node of [`Elections`]. Give it to `App::cluster`.
+/// One node's view of [`Elections`]. Pass it to `App::cluster`.
 #[derive(Clone)]
 pub struct Elected {
     shared: Arc<SharedElections>,
@@ -56,12 +57,12 @@ struct SharedElections {
 }
 
 impl Elections {
-    /// Nobody leads yet.
+    /// Creates a coordinator with no leader.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A node that may be elected; the same one each time it is asked for.
+    /// Returns the member with this node ID, creating it on first use.
     pub fn member(&self, node: &str) -> Elected {
         let mut poll = lock(&self.poll);
         let known = poll.members.iter().find(|member| member.node == node).cloned();
@@ -80,12 +81,13 @@ impl Elections {
         Elected { shared, poll: self.poll.clone() }
     }
 
-    /// Makes a node the leader of a new term, which everybody hears at once. What runs at a former leader then has no
-    /// time to end before: a cluster, whose leases end before another can lead, [`depose`](Self::depose)s first and
-    /// lets a moment pass.
+    /// Makes a node the leader of a new term, and notifies all members immediately.
+    ///
+    /// The previous leader's work has no time to stop first. To imitate a real cluster, whose leases expire
+    /// before a new leader is elected, call [`depose`](Self::depose) first and let some time pass.
     ///
     /// # Panics
-    /// When there is no such member.
+    /// Panics if there is no such member.
     pub fn elect(&self, node: &str) -> u64 {
         self.depose();
         let mut poll = lock(&self.poll);
@@ -96,7 +98,7 @@ impl Elections {
         poll.term
     }
 
-    /// From now on nobody leads.
+    /// Removes the current leader without electing a new one.
     pub fn depose(&self) {
         let mut poll = lock(&self.poll);
         poll.leader = None;
@@ -132,24 +134,25 @@ impl ElectionPoll {
 }
 
 impl Elected {
-    /// The address of its HTTP server, which the others hear with the next election.
+    /// Sets the member's HTTP address. The other members learn it at the next election.
     #[must_use]
     pub fn http(self, url: impl Into<String>) -> Self {
         *lock(&self.shared.http) = Some(url.into());
         self
     }
 
-    /// What this node alone believes until the next election; a confirmation still tells the truth.
+    /// Overrides this node's view of the leader until the next election. Confirming leadership still uses the
+    /// real state.
     pub fn believes(&self, leadership: Leadership) {
         self.shared.view.send_replace(leadership);
     }
 
-    /// Sets the state of the cluster as the node tells it.
+    /// Sets the cluster health that this node reports.
     pub fn feels(&self, health: CoordinatorHealth) {
         *lock(&self.shared.health) = health;
     }
 
-    /// Returns `true` if its node stopped.
+    /// Returns `true` if the member's node has stopped.
     pub fn has_left(&self) -> bool {
         *lock(&self.shared.left)
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// The time for which [`eventually`] waits.
+/// How long [`eventually`] waits.
 pub const EVENTUALLY_WITHIN: Duration = Duration::from_secs(10);
 
 const PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -20,11 +20,10 @@ pub trait Condition {
     /// The value that the wait returns.
     type Value;
 
-    /// The value, or how the condition looks while it does not hold.
+    /// Returns the value if the condition holds.
     ///
     /// # Errors
-    ///
-    /// The text a person reads when the deadline passes.
+    /// Returns a description of the current state, which is shown if the deadline passes.
     fn holds(self) -> Result<Self::Value, String>;
 }
 
@@ -52,7 +51,7 @@ impl<T, E: Debug> Condition for Result<T, E> {
     }
 }
 
-/// Asks until the condition holds, for [`EVENTUALLY_WITHIN`] at most, and returns its value.
+/// Polls a condition until it holds, for at most [`EVENTUALLY_WITHIN`], and returns its value.
 ///
 /// ```
 /// # tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
@@ -69,8 +68,7 @@ impl<T, E: Debug> Condition for Result<T, E> {
 /// ```
 ///
 /// # Panics
-///
-/// Panics with `reason` and the last answer when the time is up; also when one question takes that long.
+/// Panics with `reason` and the last result if the time runs out, even in the middle of a poll.
 #[track_caller]
 pub fn eventually<F, Fut>(reason: &str, ask: F) -> impl Future<Output = <Fut::Output as Condition>::Value>
 where
@@ -80,11 +78,10 @@ where
     eventually_within(EVENTUALLY_WITHIN, reason, ask)
 }
 
-/// Like [`eventually`], with a time of the caller's choice.
+/// Like [`eventually`], with a custom time limit.
 ///
 /// # Panics
-///
-/// Panics with `reason` and the last answer when the time is up; also when one question takes that long.
+/// Panics with `reason` and the last result if the time runs out, even in the middle of a poll.
 #[track_caller]
 pub fn eventually_within<F, Fut>(
     within: Duration,

@@ -14,18 +14,17 @@ pub(crate) use plan::FaultPlan;
 
 use crate::outside::CrashPoint;
 
-/// The environment variable that repeats a run: the seed it printed.
+/// The environment variable that sets the seed, to reproduce a test run.
 pub const SEED_VARIABLE: &str = "CONVOKE_SEED";
 
-/// The faults a run makes at most, unless told otherwise: behind them it comes to rest.
+/// The default limit on injected faults per run. After that, the system can settle.
 pub const FAULTS_MAX: usize = 1000;
 
-/// The faults between an app and everything outside of it, and how often they come. For
-/// [`TestApp::of`](crate::TestApp::of).
+/// The kinds and probabilities of faults to inject into a test app. See [`TestApp::of`](crate::TestApp::of).
 ///
-/// Chances are from 0 to 1. Whether the n-th call of a kind, or the n-th delivery of a message's name, meets a fault
-/// follows from the seed alone, so a run can be repeated: the seed is printed, and `CONVOKE_SEED=.. cargo test ..` takes
-/// it. Ids and the jitter of pauses are new in each run.
+/// Probabilities range from 0 to 1. The seed alone determines whether the n-th call of each kind, or the n-th
+/// delivery of each message name, is affected. The seed is printed, and you can reproduce a run with
+/// `CONVOKE_SEED=.. cargo test ..`. Message IDs and backoff jitter still differ between runs.
 ///
 /// ```
 /// # use std::time::Duration;
@@ -39,6 +38,7 @@ pub const FAULTS_MAX: usize = 1000;
 ///     .crash_at(CrashPoint::after(12));
 /// # let _ = faults;
 /// ```
+#[doc(alias = "chaos", alias = "fault injection")]
 #[derive(Debug, Clone, PartialEq)]
 pub struct Faults {
     seed: u64,
@@ -54,10 +54,10 @@ pub struct Faults {
 }
 
 impl Faults {
-    /// None yet, from the seed in the environment variable `CONVOKE_SEED`, else from a new one.
+    /// Creates an empty set of faults, seeded from the `CONVOKE_SEED` environment variable or at random.
     ///
     /// # Panics
-    /// When the variable holds no number.
+    /// Panics if the variable is not a number.
     #[must_use]
     pub fn seeded() -> Self {
         let seed = match env::var(SEED_VARIABLE) {
@@ -69,7 +69,7 @@ impl Faults {
         Self::from_seed(seed)
     }
 
-    /// None yet, from this seed.
+    /// Creates an empty set of faults with this seed.
     #[must_use]
     pub fn from_seed(seed: u64) -> Self {
         Self {
@@ -86,7 +86,7 @@ impl Faults {
         }
     }
 
-    /// Delivers events and enqueued commands twice: at once, or again when they are settled.
+    /// Delivers events and enqueued commands twice, either concurrently or again after they are settled.
     #[must_use]
     #[track_caller]
     pub fn duplicate(mut self, chance: f64) -> Self {
@@ -94,8 +94,8 @@ impl Faults {
         self
     }
 
-    /// Drops what a node sends, or the answer to it: to the other nodes, to the broker, to the stores. The sender sees
-    /// what it would see then: nothing until its deadline, or a broken connection.
+    /// Drops a node's calls to other nodes, the broker and the stores, or their responses. The caller sees a
+    /// timeout or a lost connection.
     #[must_use]
     #[track_caller]
     pub fn drop(mut self, chance: f64) -> Self {
@@ -103,7 +103,7 @@ impl Faults {
         self
     }
 
-    /// Delays what a node sends, and what is delivered to it, by up to `most`.
+    /// Delays a node's outgoing calls and incoming deliveries by up to `most`.
     #[must_use]
     #[track_caller]
     pub fn delay(mut self, chance: f64, most: Duration) -> Self {
@@ -112,8 +112,9 @@ impl Faults {
         self
     }
 
-    /// Holds back deliveries of events and enqueued commands while others overtake. Messages of one key keep their
-    /// order, and so do those of one of the 64 partitions, and all that a view sees: that is what a bus promises.
+    /// Holds back events and enqueued commands so that others overtake them.
+    ///
+    /// As on a real bus, order is preserved within a key, within each of the 64 partitions, and for views.
     #[must_use]
     #[track_caller]
     pub fn reorder(mut self, chance: f64) -> Self {
@@ -121,22 +122,23 @@ impl Faults {
         self
     }
 
-    /// Lets messages of one key overtake each other, too, when they are held back: more than a bus may do.
+    /// Also reorders messages with the same key, which a real bus never does.
     #[must_use]
     pub fn reorder_within_keys(mut self) -> Self {
         self.reorder_within_keys = true;
         self
     }
 
-    /// Lets the node die at one of its calls outside, and start again with the same bus and stores. The first point is
-    /// for its first life, the next one for its second, and so on.
+    /// Crashes the node at this external call, and restarts it with the same bus and stores.
+    ///
+    /// Call it again to add a crash point for each restart.
     #[must_use]
     pub fn crash_at(mut self, point: CrashPoint) -> Self {
         self.crash_points.push(point);
         self
     }
 
-    /// Lets the node die at any of its calls outside, before or after it took effect.
+    /// Crashes the node at random external calls, before or after they take effect.
     #[must_use]
     #[track_caller]
     pub fn crash(mut self, chance: f64) -> Self {
@@ -144,7 +146,7 @@ impl Faults {
         self
     }
 
-    /// Makes no more faults than this. Default: [`FAULTS_MAX`].
+    /// Limits the number of injected faults. Default: [`FAULTS_MAX`].
     #[must_use]
     pub fn at_most(mut self, faults: usize) -> Self {
         self.at_most = faults;

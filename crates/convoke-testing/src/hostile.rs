@@ -35,7 +35,7 @@ const BODIES: [&str; 6] =
     ["", "abc", "5\r\nhel", "ffffffffffffffff\r\nx", "{\"id\":", "\r\n\r\nGET / HTTP/1.1\r\n\r\n"];
 const METHODS: [&str; 8] = ["GET", "PUT", "POST", "DELETE", "HEAD", "PATCH", "TRACE", "G\u{e9}T"];
 
-/// Requests that no honest client sends to an HTTP server: broken heads and bodies, to paths that the test names.
+/// Generates malformed HTTP requests, with broken headers and bodies, to test a server's robustness.
 ///
 /// ```no_run
 /// # async fn test() {
@@ -50,23 +50,25 @@ pub struct HostileRequests {
 }
 
 impl HostileRequests {
-    /// Requests to these paths.
+    /// Creates a generator for requests to these paths.
     pub fn to(paths: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let lines = LINES.iter().map(|line| (*line).to_owned()).collect();
         Self { paths: paths.into_iter().map(Into::into).collect(), lines }
     }
 
-    /// Adds lines that some of the heads have, such as a token or a header of the service's own.
+    /// Adds header lines to some of the requests, such as a token or a custom header.
     #[must_use]
     pub fn lines(mut self, lines: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.lines.extend(lines.into_iter().map(Into::into));
         self
     }
 
-    /// Sends so many of them, and answers the statuses that came back. `None`: the server closed without a word.
+    /// Sends `count` requests, and returns the set of response statuses. `None` means that the server closed
+    /// the connection without a response.
     ///
     /// # Panics
-    /// When the server neither answers nor closes in time, or answers with a fault: any 5xx but 503 and 507.
+    /// Panics if the server neither responds nor closes the connection in time, or returns a 5xx status other
+    /// than 503 or 507.
     pub async fn send(&self, address: &str, count: usize) -> BTreeSet<Option<u16>> {
         let (places, mut requests) = (Arc::new(Semaphore::new(AT_ONCE)), JoinSet::new());
         for n in 0..count {

@@ -14,15 +14,20 @@ use effects::RunEffects;
 use run::{RunTrial, TrialEnd, run};
 pub use subject::Subject;
 
-/// Handles one message again and again, and panics when what it leaves behind differs: once without a death; delivered
-/// twice; and with the node's death before and after each call outside (to the bus, the stores, and each
-/// [`step`](crate::outside::step) of a test double) and wherever a handler waits. After a death the node is started
-/// again with the same bus, stores and world, and comes to rest: commands that are to run within a week do so, and a handler that
-/// waits for an event is told that its time is over.
+/// Asserts that handling a message has the same effects despite duplicates and crashes.
 ///
-/// Compared are the messages that were published and enqueued, by their ids; the outcomes that were stored; the dead
-/// letters; and what the subject's own probe shows. Commands are enqueued, events published. Call it in a plain
-/// `#[test]`: it makes runtimes of its own, with paused time, so test doubles should stay off the network.
+/// The message is handled once normally and once with a duplicate delivery. It is then handled with a crash
+/// at each await in a handler, and before and after each external call. External calls are those to the bus
+/// and the stores, and each [`step`](crate::outside::step) of a test double.
+///
+/// After a crash, the node restarts with the same bus, stores and external state, and runs until it is idle.
+/// Commands that are due within a week run, and workflows that wait for an event time out.
+///
+/// The function compares the IDs of published and enqueued messages, the stored outcomes, the dead letters,
+/// and the output of the subject's probe. It enqueues a command and publishes an event.
+///
+/// Call it from a plain `#[test]`. It creates its own runtimes with paused time, so test doubles must not use
+/// the network.
 ///
 /// ```
 /// # use std::{collections::BTreeMap, sync::{Arc, Mutex}};
@@ -64,8 +69,9 @@ pub use subject::Subject;
 /// ```
 ///
 /// # Panics
-/// When the effects differ: with the place of the death and what differs. And when nothing handles the message, when it
-/// is a query, when its handler fails without any death, or when what the probe shows differs by itself.
+/// Panics if the effects differ, and reports the crash point and the difference. It also panics if the
+/// message has no handler or is a query, if the handler fails without a crash, or if the probe's output is
+/// not deterministic.
 #[track_caller]
 pub fn assert_idempotent<W, M>(subject: Subject<W>, message: M)
 where

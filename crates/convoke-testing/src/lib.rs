@@ -1,4 +1,4 @@
-//! Tests for services on Convoke: the production app on a bus of its own, with faults, and real servers.
+//! Test tools for Convoke services. Add this crate to your `dev-dependencies`.
 //!
 //! ```
 //! # async fn test(app: convoke_core::App) {
@@ -8,6 +8,13 @@
 //! assert!(app.dead_letters().is_empty());
 //! # }
 //! ```
+//!
+//! - [`TestApp`] runs your production app without any server.
+//! - [`Faults`] injects reproducible duplicates, losses, delays and crashes.
+//! - [`assert_idempotent`] checks that a handler is safe to retry after a crash at any point.
+//! - [`Elections`] lets a test choose the leader.
+//! - [`servers`] starts real NATS, Redis and Postgres servers.
+//! - [`eventually`](fn@eventually) waits for a condition instead of sleeping.
 
 mod app;
 mod elections;

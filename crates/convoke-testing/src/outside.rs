@@ -1,11 +1,13 @@
-//! What lies outside of a node, as one life of it reaches it: the place where a test lets it die.
+//! Crash injection at a node's external calls.
 //!
-//! A node's promises are about what happens when it dies between two calls to the outside. Here its transport and
-//! its stores, and whatever else a test passes through [`Life::call`] or [`step`], count those calls: a [`Life`] ends
-//! before or after one of them, the next one begins with the same bus and stores, and a [`Ledger`] has what took
-//! effect over all lives. [`each_crash_point`] goes through all places there are.
+//! A node's guarantees concern crashes between two external calls. This module counts calls to the transport
+//! and the stores, and any that you wrap in [`Life::call`] or [`step`].
 //!
-//! [`TestApp`](crate::TestApp) and `assert_idempotent` do this for an app; by hand:
+//! A [`Life`] is one run of a node, from start to crash. It ends before or after a chosen call, and the next
+//! life starts with the same bus and stores. A [`Ledger`] records the effects of all lives.
+//! [`each_crash_point`] tries every possible crash point.
+//!
+//! [`TestApp`](crate::TestApp) and `assert_idempotent` do this for you. To do it manually:
 //!
 //! ```
 //! # use std::sync::Arc;

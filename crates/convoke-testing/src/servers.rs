@@ -1,7 +1,7 @@
 //! Real `nats-server`, `redis-server`, `postgres`, `haproxy` and `nginx` processes for tests, and a browser.
 //!
-//! Each fixture starts its own server on a free loopback port with its own directory, can be killed, stopped and
-//! restarted like a real one, and is gone when the value is dropped or the test process ends, however it ends.
+//! Each fixture starts a server on a free loopback port, with a private directory. You can kill, pause and
+//! restart it. The server is removed when the value is dropped or the test process exits for any reason.
 //!
 //! ```no_run
 //! # async fn test() {
@@ -12,10 +12,15 @@
 //! # }
 //! ```
 //!
-//! The programs are looked for in the environment (`NATS_SERVER`, `REDIS_SERVER`, `POSTGRES_BIN`, `HAPROXY`, `NGINX`, `CHROMEDRIVER`), in
-//! `target/tools` of the workspace (where `scripts/get-servers.sh` puts them), in `PATH` and where Debian keeps them. Without one,
-//! `start_or_skip` prints `skipped: ..`; with `CI` or `CONVOKE_REQUIRE_SERVERS=1` in the environment it panics instead, so that
-//! a skip cannot pass for a success.
+//! The executables are searched for in this order:
+//!
+//! - the environment variables `NATS_SERVER`, `REDIS_SERVER`, `POSTGRES_BIN`, `HAPROXY`, `NGINX` and
+//!   `CHROMEDRIVER`
+//! - the workspace's `target/tools`, where `scripts/get-servers.sh` installs them
+//! - `PATH` and Debian's standard locations
+//!
+//! If an executable is missing, `start_or_skip` prints `skipped: ..`. If `CI` or `CONVOKE_REQUIRE_SERVERS=1`
+//! is set, it panics instead, so that a skipped test cannot look like a pass.
 
 mod binary;
 mod browser;

@@ -12,7 +12,8 @@ use tokio::task::spawn_blocking;
 /// The line that says that the process is ready.
 const READY: &str = "the process of the test is ready";
 
-/// An ignored test of this program in a process of its own, which can be killed and stopped. It is killed when dropped.
+/// Runs an `#[ignore]`d test of this binary in a child process, which you can kill or pause. Dropping the
+/// value kills the process.
 ///
 /// ```no_run
 /// use convoke_testing::TestProcess;
@@ -36,10 +37,11 @@ const READY: &str = "the process of the test is ready";
 pub struct TestProcess(Child);
 
 impl TestProcess {
-    /// Starts the test of this path, such as `servers::node`, and waits until it [is ready](Self::say_ready).
+    /// Starts the test with this path, such as `servers::node`, and waits until it [is
+    /// ready](Self::say_ready).
     ///
     /// # Panics
-    /// When the process cannot be started, or ends before it is ready.
+    /// Panics if the process cannot be started, or exits before it is ready.
     pub async fn start<V: AsRef<OsStr>>(
         test: &str,
         variables: impl IntoIterator<Item = (&'static str, V)>,
@@ -59,21 +61,21 @@ impl TestProcess {
         process
     }
 
-    /// Tells whoever started this process that it is ready.
+    /// Signals to the parent process that this process is ready.
     pub fn say_ready() {
         println!("\n{READY}");
     }
 
-    /// Waits until whoever started this process ends it, or is gone.
+    /// Waits until the parent process asks this one to stop, or exits.
     pub async fn hung_up() {
         let read = || std::io::stdin().read_to_end(&mut Vec::new());
         let _ = spawn_blocking(read).await; // an error is the end as well
     }
 
-    /// Stops the process with SIGSTOP, and returns when it stands still.
+    /// Pauses the process with SIGSTOP, and waits until it is paused.
     ///
     /// # Panics
-    /// When the process has ended.
+    /// Panics if the process has exited.
     pub fn stop(&self) {
         kill_process(self.pid(), Signal::STOP).expect("it runs");
         let (_, status) =
@@ -81,21 +83,21 @@ impl TestProcess {
         assert!(status.stopped(), "{status:?}");
     }
 
-    /// Lets a stopped process go on.
+    /// Resumes a paused process.
     ///
     /// # Panics
-    /// When the process has ended.
+    /// Panics if the process has exited.
     pub fn go_on(&self) {
         kill_process(self.pid(), Signal::CONT).expect("it is there");
     }
 
-    /// Ends the process in order: [`hung_up`](Self::hung_up) returns there.
+    /// Stops the process gracefully, by making [`hung_up`](Self::hung_up) return in it.
     pub async fn end(mut self) {
         self.0.stdin = None;
         self.ended().await;
     }
 
-    /// Waits until the process ends by itself.
+    /// Waits until the process exits by itself.
     pub async fn ended(mut self) {
         let ended = spawn_blocking(move || self.0.wait());
         let _ = ended.await; // however it ended

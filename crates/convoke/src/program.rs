@@ -18,8 +18,10 @@ use crate::{Settings, signal};
 /// The variable that says how log lines look: `text` or `json`.
 const LOG_FORMAT: &str = "CONVOKE_LOG_FORMAT";
 
-/// Runs a service as a whole program: its node, `/dashboard`, `/health`, `/readyz`, `/livez` and `/metrics` over HTTP, log lines,
-/// and a stop that loses no request after Ctrl-C or SIGTERM.
+/// Runs an app as a complete service, with logs, HTTP endpoints and graceful shutdown.
+///
+/// It serves `/dashboard`, `/health`, `/readyz`, `/livez` and `/metrics`. On Ctrl-C or SIGTERM, it shuts down
+/// without losing a request.
 ///
 /// ```no_run
 /// use axum::{Router, routing::post};
@@ -39,18 +41,19 @@ const LOG_FORMAT: &str = "CONVOKE_LOG_FORMAT";
 /// }
 /// ```
 ///
-/// Whoever starts the program may say where NATS and Redis are, and more, by the variables and the file of [`Settings`].
-/// They override what the program says. Without NATS all messages stay in this process.
+/// The environment variables and the file described in [`Settings`] override the values in your code. Without
+/// a NATS URL, all messages stay in this process.
 ///
-/// Started with the argument `describe`, the program tells what it handles and ends, as `convoke describe --run` wants it.
+/// `CONVOKE_LOG` sets the log filter, such as `warn`. `CONVOKE_LOG_FORMAT` is `text` or `json`. If you have
+/// already installed a logger, it is kept.
 ///
-/// `CONVOKE_LOG` says what is logged, such as `warn`, and `CONVOKE_LOG_FORMAT` how: `text` or `json`. A logger that the program has
-/// set up before is left alone.
+/// If the program is started with the argument `describe`, it prints its description and exits.
+/// `convoke describe --run` uses this.
 pub fn run(app: App) -> Program {
     Program { app, said: Vec::new(), routes: Router::new(), dashboard: dashboard(), version: String::new() }
 }
 
-/// A program that runs when it is awaited, until a signal ends it. Made by [`run`].
+/// A service that runs when you await it, until it receives a shutdown signal. Create it with [`run`].
 #[must_use = "a program runs only when it is awaited"]
 pub struct Program {
     app: App,
@@ -62,39 +65,43 @@ pub struct Program {
 }
 
 impl Program {
-    /// Says where NATS is, which carries the messages: one server, or several with commas between them. `NATS_URL` overrides
-    /// it. An app that has a transport keeps that.
+    /// Sets the NATS URL, or several separated by commas. `NATS_URL` overrides it.
+    ///
+    /// An app that already has a transport keeps it.
     pub fn nats(mut self, url: impl Into<String>) -> Self {
         self.said.push(("nats.urls", url.into()));
         self
     }
 
-    /// Says where Redis is, which keeps claims and the outbox. `REDIS_URL` overrides it. Default: NATS keeps the claims. Handlers
-    /// have the connection as `State<redis::Connection>`. An app that has stores keeps those.
+    /// Sets the URL of the Redis server that stores claims and the outbox. `REDIS_URL` overrides it.
+    ///
+    /// Handlers can take the connection as `State<redis::Connection>`. Without Redis, NATS stores the claims.
+    /// An app that already has stores keeps them.
     pub fn redis(mut self, url: impl Into<String>) -> Self {
         self.said.push(("redis.url", url.into()));
         self
     }
 
-    /// Says where HTTP is served. `CONVOKE_LISTEN` overrides it. Default: `127.0.0.1:8080`.
+    /// Sets the HTTP listen address. `CONVOKE_LISTEN` overrides it. Default: `127.0.0.1:8080`.
     pub fn listen(mut self, address: impl Into<String>) -> Self {
         self.said.push(("listen", address.into()));
         self
     }
 
-    /// Serves these routes too.
+    /// Adds your HTTP routes.
     pub fn routes(mut self, routes: Router<Mediator>) -> Self {
         self.routes = routes;
         self
     }
 
-    /// Serves this dashboard, such as one that hides fields. `CONVOKE_DASHBOARD_TOKEN` gives it another token.
+    /// Replaces the dashboard, for example with one that hides fields. `CONVOKE_DASHBOARD_TOKEN` overrides
+    /// its token.
     pub fn dashboard(mut self, dashboard: Dashboard) -> Self {
         self.dashboard = dashboard;
         self
     }
 
-    /// The version that `/health` tells, such as `env!("CARGO_PKG_VERSION")`.
+    /// Sets the version that `/health` reports, such as `env!("CARGO_PKG_VERSION")`.
     pub fn version(mut self, version: impl Into<String>) -> Self {
         self.version = version.into();
         self

@@ -6,53 +6,59 @@ use convoke_nats::{Auth, StoresConfig, Tls};
 use figment::{Figment, providers::Serialized, value::Value};
 use serde::{Deserialize, Deserializer, de};
 
-/// What a service is told from outside: by a file, and by variables, which override it. The command `convoke` reads the same.
+/// A service's external configuration, read from a TOML file and from environment variables.
 ///
-/// | variable | key in the file | |
+/// Variables override the file. The `convoke` command reads the same settings. The manual's
+/// `reference/settings.md` lists every setting with its default.
+///
+/// | Variable | Key in the file | Meaning |
 /// |---|---|---|
-/// | `CONVOKE_CONFIG` | | the file, in TOML |
-/// | `CONVOKE_NODE` | `node` | the name of this node, stable over restarts |
-/// | `CONVOKE_LISTEN` | `listen` | where HTTP is served; default `127.0.0.1:8080` |
-/// | `CONVOKE_DASHBOARD_TOKEN` | `dashboard_token` | the token that it takes to look into dead letters at `/dashboard`, to replay and to drop them; default: nobody can |
-/// | `CONVOKE_NAMESPACE` | `namespace` | environment or tenant |
-/// | `CONVOKE_PROFILE` | `profile` | what the servers must survive: `fast`, `ha` or `strict` |
-/// | `NATS_URL` | `nats.urls` | one server, or several with commas between them |
-/// | `CONVOKE_NATS_CREDS` | `nats.auth.credentials_file` | a credentials file |
-/// | `CONVOKE_NATS_USER`, `CONVOKE_NATS_PASSWORD` | `nats.auth.user_password` | a user |
-/// | `CONVOKE_NATS_INBOX_PREFIX` | `nats.inbox_prefix` | where that user may read answers |
-/// | `CONVOKE_NATS_CA` | `nats.tls.ca` | whose certificates are trusted; then TLS is demanded |
-/// | `REDIS_URL` | `redis.url` | Redis, for the stores |
-/// | `CONVOKE_REDIS_CA` | `redis.tls_ca` | whose certificates are trusted |
+/// | `CONVOKE_CONFIG` | | The path of the TOML file |
+/// | `CONVOKE_NODE` | `node` | The node's ID, which must be stable across restarts |
+/// | `CONVOKE_LISTEN` | `listen` | The HTTP listen address. Default: `127.0.0.1:8080` |
+/// | `CONVOKE_DASHBOARD_TOKEN` | `dashboard_token` | The token for viewing, replaying and dropping dead letters at `/dashboard`. Without it, those functions are disabled. |
+/// | `CONVOKE_NAMESPACE` | `namespace` | The environment or tenant |
+/// | `CONVOKE_PROFILE` | `profile` | The required durability: `fast`, `ha` or `strict` |
+/// | `NATS_URL` | `nats.urls` | One server URL, or several separated by commas |
+/// | `CONVOKE_NATS_CREDS` | `nats.auth.credentials_file` | A NATS credentials file |
+/// | `CONVOKE_NATS_USER`, `CONVOKE_NATS_PASSWORD` | `nats.auth.user_password` | A NATS user and password |
+/// | `CONVOKE_NATS_INBOX_PREFIX` | `nats.inbox_prefix` | The prefix of the reply subjects that this user may read |
+/// | `CONVOKE_NATS_CA` | `nats.tls.ca` | The certificate authority for NATS. Setting it makes TLS mandatory. |
+/// | `REDIS_URL` | `redis.url` | The Redis server for the stores |
+/// | `CONVOKE_REDIS_CA` | `redis.tls_ca` | The certificate authority for Redis |
 ///
-/// The other keys are those of [`Config`] under `config`, which replaces the program's own as a whole, of [`ServeConfig`] under
-/// `http`, and of the configurations for NATS, its stores and Redis under `nats`, `stores` and `redis`.
+/// The file's `config` table holds a [`Config`], and replaces the one in your code as a whole. The `http`
+/// table holds a [`ServeConfig`]. The `nats`, `stores` and `redis` tables configure NATS, the NATS stores and
+/// Redis.
+#[doc(alias = "environment variables", alias = "configuration")]
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Settings {
-    /// Environment or tenant.
+    /// The environment or tenant.
     pub namespace: String,
-    /// The profile of the servers: what they must survive.
+    /// The durability that the servers must provide.
     #[serde(default)]
     pub profile: Profile,
-    /// The name of this node.
+    /// The node's ID.
     pub node: Option<String>,
-    /// Where HTTP is served.
+    /// The HTTP listen address.
     #[serde(default = "default_address")]
     pub listen: String,
-    /// The token of those who may look into dead letters on the dashboard, replay and drop them. `None`: nobody may there.
+    /// The token for viewing, replaying and dropping dead letters on the dashboard. `None` disables those
+    /// functions.
     #[serde(default, deserialize_with = "token")]
     pub dashboard_token: Option<Bearer>,
     /// The configuration of the node.
     pub config: Option<Config>,
     /// The configuration of the HTTP server.
     pub http: ServeConfig,
-    /// The configuration for NATS. `None`: nothing speaks of NATS.
+    /// The NATS configuration, or `None` if no setting mentions NATS.
     pub nats: Option<convoke_nats::Config>,
     /// The configuration of the stores on NATS.
     #[serde(default)]
     pub stores: StoresConfig,
-    /// The configuration for Redis. `None`: nothing speaks of Redis.
+    /// The Redis configuration, or `None` if no setting mentions Redis.
     pub redis: Option<convoke_redis::Config>,
 }
 
@@ -86,11 +92,13 @@ impl Settings {
         "CONVOKE_REDIS_CA",
     ];
 
-    /// Reads the file, if `CONVOKE_CONFIG` names one, and lets the other variables override it. An empty variable counts as
-    /// none. `program` are keys and texts that hold when nothing else says otherwise; `namespace` is one of them.
+    /// Reads the file named by `CONVOKE_CONFIG`, if any, and applies the other variables on top. An empty
+    /// variable counts as unset.
+    ///
+    /// `program` lists fallback values by key, such as `namespace`.
     ///
     /// # Errors
-    /// A sentence that names the key or the variable.
+    /// Returns a message that names the invalid key or variable.
     pub fn load(
         variable: impl Fn(&str) -> Option<OsString>,
         program: &[(&str, &str)],

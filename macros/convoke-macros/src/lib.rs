@@ -1,7 +1,10 @@
-//! The derives and attributes of Convoke. Use them through the crate `convoke`, which re-exports them.
+//! Convoke's derive macros and attributes. Use them through the `convoke` crate, which re-exports them.
 //!
-//! Each entry point parses, expands and turns what is wrong into compile errors: all mistakes of an item at
-//! once, each on the token that is wrong.
+//! - [`Command`](macro@Command), [`Query`](macro@Query) and [`Event`](macro@Event) define messages.
+//! - [`handler`](macro@handler) and [`handlers`](macro@handlers) define handlers.
+//! - [`Service`](macro@Service) builds a handler struct from the app's state.
+//!
+//! Each macro reports all mistakes in an item together, each on the offending token.
 
 use proc_macro::TokenStream;
 
@@ -15,18 +18,21 @@ mod service;
 mod shape;
 mod wire_name;
 
-/// Makes a struct or an enum a command: it changes state, and one node handles it.
+/// Makes a struct or enum a command: a request to change state, which one node handles.
 ///
-/// | option | meaning | default |
+/// | Option | Meaning | Default |
 /// |---|---|---|
-/// | `name = "orders.place.v1"` | the wire name: lower-case words between dots, then a version | required |
-/// | `reply = OrderId` | what the handler answers | `()` |
-/// | `error = PlaceOrderError` | what the handler refuses with | `convoke::Never` |
-/// | `idempotent` | one completed run per key, over all nodes | off |
-/// | `key = order.id` | messages with equal keys are handled in order; the field's `Display` text | none |
-/// | `validate` | checked with `garde::Validate` before anything is claimed or handled | off |
-/// | `validate = path` | checked with a `fn(&Self) -> Result<(), convoke::Invalid>` | off |
-/// | `crate = "my_bus::convoke"` | where a crate that re-exports `convoke` has it | `::convoke` |
+/// | `name = "orders.place.v1"` | The wire name: lower-case words separated by dots, then a version | Required |
+/// | `reply = OrderId` | The handler's reply type | `()` |
+/// | `error = PlaceOrderError` | The handler's rejection type | `convoke::Never` |
+/// | `idempotent` | Completes once per idempotency key across all nodes | Off |
+/// | `key = order.id` | The partition key, taken from the field's `Display` output | None |
+/// | `validate` | Validates with `garde::Validate` before the message is claimed or handled | Off |
+/// | `validate = path` | Validates with a `fn(&Self) -> Result<(), convoke::Invalid>` | Off |
+/// | `crate = "my_bus::convoke"` | The path to `convoke`, if another crate re-exports it | `::convoke` |
+///
+/// Events with equal keys are handled in order. Commands have no ordering guarantee, whether they are sent or
+/// enqueued. On a command, the key selects the messages that `on_dead = "park"` holds back.
 ///
 /// ```
 /// use convoke::Command;
@@ -44,9 +50,9 @@ pub fn command(input: TokenStream) -> TokenStream {
     message::expand(input.into(), message::Kind::Command).into()
 }
 
-/// Makes a struct or an enum a query: it reads, and any node answers.
+/// Makes a struct or enum a query: a request to read state, which any node with a handler can serve.
 ///
-/// It takes the options of [`Command`](macro@Command), without `idempotent`.
+/// It takes the options of [`Command`](macro@Command), except `idempotent`.
 ///
 /// ```
 /// use convoke::Query;
@@ -62,16 +68,20 @@ pub fn query(input: TokenStream) -> TokenStream {
     message::expand(input.into(), message::Kind::Query).into()
 }
 
-/// Makes a struct or an enum an event: it happened, and every node is told.
+/// Makes a struct or enum an event: a notification that something happened, which every subscribed node
+/// receives.
 ///
-/// It takes the options `name`, `key`, `validate` and `crate` of [`Command`](macro@Command), and `json`: the event travels as JSON
-/// then, so that programs in other languages can read it without more. Default: MessagePack.
+/// It takes the `name`, `key`, `validate` and `crate` options of [`Command`](macro@Command). Events with
+/// equal keys are handled in order.
+///
+/// Events are encoded as MessagePack by default. Add the `json` option to publish JSON, which is easier to
+/// read from other languages.
 ///
 /// ```
 /// use convoke::Event;
 /// use serde::{Deserialize, Serialize};
 ///
-/// /// An order was placed. Equal orders are handled in order.
+/// /// An order was placed. Events with the same `order_id` are handled in order.
 /// #[derive(Debug, Clone, Serialize, Deserialize, Event)]
 /// #[event(name = "orders.placed.v1", key = order_id)]
 /// struct OrderPlaced {
@@ -83,10 +93,11 @@ pub fn event(input: TokenStream) -> TokenStream {
     message::expand(input.into(), message::Kind::Event).into()
 }
 
-/// Builds a service from the app's state and lets `App::discover` find it.
+/// Builds a handler struct from the app's state, and registers it for `App::discover`.
 ///
-/// Each field is cloned from the state by its type; a field with `#[service(default)]` is its type's default
-/// instead. `#[service(crate = "..")]` on the struct is for crates that re-export `convoke`.
+/// Each field is cloned from the state value of the same type. A field marked `#[service(default)]` uses its
+/// type's default instead. If another crate re-exports `convoke`, put `#[service(crate = "..")]` on the
+/// struct.
 ///
 /// ```
 /// use convoke::{Outcome, Query, Service, handlers};
@@ -113,37 +124,37 @@ pub fn service(input: TokenStream) -> TokenStream {
     service::expand(input.into()).into()
 }
 
-/// On an `impl` block: each method marked `#[handler]` handles the message it takes.
+/// Marks an `impl` block whose `#[handler]` methods are message handlers.
 ///
-/// The methods stay as they were written. [`handler`](macro@handler) lists the options of each of them;
-/// `#[handlers(crate = "..")]` is for crates that re-export `convoke`.
+/// The methods are not modified, so you can still call them directly. See [`handler`](macro@handler) for
+/// their options. If another crate re-exports `convoke`, use `#[handlers(crate = "..")]`.
 #[proc_macro_attribute]
 pub fn handlers(args: TokenStream, item: TokenStream) -> TokenStream {
     handlers::expand(args.into(), item.into()).into()
 }
 
-/// On a method inside `#[handlers] impl`, or on a free `async fn`.
+/// Marks a free `async fn`, or a method in a `#[handlers] impl` block, as a message handler.
 ///
-/// A method takes its message and, when it needs it, `cx: &Context`. A function may also take what implements
-/// `Extract`, such as `State(store): State<Store>`.
+/// A handler takes its message and, optionally, `cx: &Context`. A free function can also take arguments that
+/// implement `Extract`, such as `State(store): State<Store>`.
 ///
-/// | option | for | meaning |
+/// | Option | Applies to | Meaning |
 /// |---|---|---|
-/// | `group = "billing"` | events | one node of the group handles each, instead of every node |
-/// | `view` | events | fed from the stream's beginning at every start; may not publish or send |
-/// | `leader`, `leader = "reject"` | commands, queries | only the leader handles it; others forward or refuse |
-/// | `timeout = "2s"` | all | how long one run may take (`ms`, `s`, `m`) |
-/// | `concurrency = 8` | all | runs at once on one node |
-/// | `on_store_error = "proceed"` | idempotent commands | run without a claim when the store is away |
-/// | `attempts = 3` | events, commands | runs of an event or an enqueued command that may fault before it is a dead letter |
-/// | `backoff = "1s"` | events, commands | the pause after the first of them; it doubles with each |
-/// | `on_dead = "park"` | events, commands with a key | later messages of a key wait behind its dead letter, until its replay |
-/// | `every = "15m"` | `Tick` | runs by itself after each period (`s`, `m`, `h`), once over all nodes |
-/// | `every = "1d"`, `at = "00:10"` | `Tick` | runs once a day, at midnight without `at` |
-/// | `cron = "10 0 * * 1-5"` | `Tick` | runs at the times of a cron expression |
-/// | `zone = "Europe/Berlin"` | `Tick` | the time zone of days and of `cron`. Default: UTC |
-/// | `missed = "skip"` | `Tick` | does not run late for times when no node or no broker was there. Default: once, for the latest |
-/// | `crate = ".."` | functions | for crates that re-export `convoke` |
+/// | `group = "billing"` | Events | Consumer group: one node of the group handles each event, instead of every node |
+/// | `view` | Events | In-memory projection: replayed from the beginning of the stream at every start. It cannot publish or send. |
+/// | `leader`, `leader = "reject"` | Commands, queries | Only the leader runs the handler. Followers forward the request, or reject it. |
+/// | `timeout = "2s"` | All | The time limit for one attempt (`ms`, `s`, `m`) |
+/// | `concurrency = 8` | All | The maximum number of concurrent executions on one node |
+/// | `on_store_error = "proceed"` | Idempotent commands | Runs without a claim if the store is unavailable |
+/// | `attempts = 3` | Events, commands | The number of failed attempts before an event or enqueued command is dead-lettered |
+/// | `backoff = "1s"` | Events, commands | The first delay of the exponential backoff. It doubles after each attempt. |
+/// | `on_dead = "park"` | Events and commands with a key | Later messages with the same key wait until the dead letter is replayed or dropped |
+/// | `every = "15m"` | `Tick` | Runs at this interval (`s`, `m`, `h`), once across all nodes |
+/// | `every = "1d"`, `at = "00:10"` | `Tick` | Runs once a day. Without `at`, it runs at midnight. |
+/// | `cron = "10 0 * * 1-5"` | `Tick` | Runs at the times of a cron expression |
+/// | `zone = "Europe/Berlin"` | `Tick` | The time zone for daily schedules and `cron`. Default: UTC |
+/// | `missed = "skip"` | `Tick` | Skips ticks that were missed while no node or no broker was available. By default, the latest missed tick runs. |
+/// | `crate = ".."` | Functions | The path to `convoke`, if another crate re-exports it |
 ///
 /// ```
 /// use convoke::{Context, Event, Handled, State, handler};
@@ -158,6 +169,10 @@ pub fn handlers(args: TokenStream, item: TokenStream) -> TokenStream {
 ///     Ok(())
 /// }
 /// ```
+#[doc(alias = "consumer")]
+#[doc(alias = "subscriber")]
+#[doc(alias = "consumer group")]
+#[doc(alias = "projection")]
 #[proc_macro_attribute]
 pub fn handler(args: TokenStream, item: TokenStream) -> TokenStream {
     handler::expand(args.into(), item.into()).into()

@@ -37,13 +37,14 @@ const IDLE_MAX: usize = 32;
 /// closes.
 const IDLE_FOR: Duration = Duration::from_secs(20);
 
-/// Hands what is for the leader to its HTTP server, at the address the cluster knows it by; its far side is
-/// [`forward_routes`](super::forward_routes). For clusters whose requests go neither over a message bus nor over their
-/// members' own connections.
+/// Forwards requests to the leader's HTTP server, at the address that the cluster advertises.
 ///
-/// Each request carries a secret that all nodes share. It is sent over TLS alone, except to a leader on the same machine.
-/// A request that certainly did not reach the leader, because it accepts no connection or says so, is tried again by the
-/// node for as long as its `leader_wait`.
+/// Use it if neither the transport nor the cluster's own connections can carry forwarded requests. The leader
+/// must serve [`forward_routes`](super::forward_routes).
+///
+/// Each request carries a secret that all nodes share. The secret is sent only over TLS, unless the leader is
+/// on the same machine. If a request was definitely not handled, because the connection failed or the target
+/// is no longer the leader, the node retries it for up to `leader_wait`.
 ///
 /// ```
 /// use convoke::App;
@@ -64,10 +65,10 @@ pub struct HttpForwarder {
 type HttpClient = Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
 
 impl HttpForwarder {
-    /// With the secret that all nodes share.
+    /// Creates a forwarder with the secret that all nodes share.
     ///
     /// # Errors
-    /// When it has less than 32 characters, or others than visible ASCII ones.
+    /// Returns an error unless the secret consists of at least 32 visible ASCII characters.
     pub fn new(secret: impl AsRef<str>) -> Result<Self, GuardError> {
         let secret = secret.as_ref();
         guard(secret)?;
@@ -78,18 +79,17 @@ impl HttpForwarder {
         Ok(Self { authorization, client, tls: false, limits: Limits::default() })
     }
 
-    /// The bounds of what is read of an answer. Default: those of a node's default configuration.
+    /// Sets the limits for decoding responses. Default: the limits of a node's default configuration.
     #[must_use]
     pub fn limits(mut self, limits: Limits) -> Self {
         self.limits = limits;
         self
     }
 
-    /// Trusts leaders whose address is `https://..` when one of these authorities has signed their certificate: a file
-    /// in PEM form.
+    /// Sets the PEM file of the certificate authorities to trust for leaders with an `https://..` address.
     ///
     /// # Errors
-    /// What is wrong with the file.
+    /// Returns an error if the file is unreadable or invalid.
     pub fn tls_ca(mut self, path: impl AsRef<Path>) -> Result<Self, ServeError> {
         let path = path.as_ref();
         let mut roots = RootCertStore::empty();

@@ -23,13 +23,16 @@ const REQUESTS_MAX: usize = 1024;
 /// The longest time that a request may take: the node ends it at the deadline that is in it.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// `POST /convoke/forward`: where the other nodes of a cluster send what is for the leader. Needed on each node whose app
-/// has an [`HttpForwarder`](super::HttpForwarder).
+/// Serves `POST /convoke/forward`, which receives the requests that followers forward to the leader.
 ///
-/// Only requests with the secret that all nodes share are read; they need no other token, so the routes are merged after
-/// guards are layered on. The address of this router's server is the one the cluster knows the node by, and beyond one
-/// machine it speaks TLS. A server with a bound on bodies of its own, such as
-/// [`ServeConfig::body_bytes_max`](crate::ServeConfig), leaves 16 KiB more than the largest message has.
+/// Add it on every node whose app has an [`HttpForwarder`](super::HttpForwarder).
+///
+/// - Requests are authenticated by the shared secret and carry no other token, so merge these routes after
+///   your authentication layers.
+/// - Serve them at the HTTP address that the cluster advertises for this node. Use TLS if the nodes are on
+///   different machines.
+/// - The server's body limit, such as [`ServeConfig::body_bytes_max`](crate::ServeConfig), must be 16 KiB
+///   larger than your largest message.
 ///
 /// ```
 /// # use axum::{Router, routing::get};
@@ -42,7 +45,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// ```
 ///
 /// # Errors
-/// When the secret has less than 32 characters, or others than visible ASCII ones.
+/// Returns an error unless the secret consists of at least 32 visible ASCII characters.
 pub fn forward_routes<S>(secret: impl AsRef<str>) -> Result<Router<S>, GuardError>
 where
     S: Clone + Send + Sync + 'static,

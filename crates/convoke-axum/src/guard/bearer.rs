@@ -12,15 +12,16 @@ use tower::Layer;
 use super::{GuardError, Guarded, RequestCheck};
 use crate::ProblemDetails;
 
-/// A layer that lets only requests with one of some bearer tokens pass. Made by [`bearer`].
+/// A layer that accepts only requests with a valid bearer token. Create it with [`bearer`].
 #[derive(Clone)]
 pub struct Bearer {
     tokens: Arc<BearerTokens>,
 }
 
-/// Demands `Authorization: Bearer <token>` with one of these tokens; several, so that they can be rotated.
+/// Requires `Authorization: Bearer <token>` with one of these tokens. Pass several tokens to rotate them.
 ///
-/// The tokens are kept as digests and compared in constant time. Others are answered 401 with problem+json.
+/// The tokens are stored as digests and compared in constant time. Other requests get a 401 response with
+/// problem+json.
 ///
 /// ```
 /// # use axum::{Router, routing::get};
@@ -32,7 +33,8 @@ pub struct Bearer {
 /// ```
 ///
 /// # Errors
-/// When there is no token, or one that no request could carry: empty, or with spaces or line ends.
+/// Returns an error if there is no token, or if a token is empty or contains spaces or line breaks.
+#[doc(alias = "authentication", alias = "auth")]
 pub fn bearer<T>(tokens: impl IntoIterator<Item = T>) -> Result<Bearer, GuardError>
 where
     T: AsRef<str>,

@@ -19,7 +19,7 @@ const CLIENTS_MAX: usize = 65_536;
 /// The interval at which a full table is searched for clients that are idle again.
 const SWEEP_PAUSE: Duration = Duration::from_secs(1);
 
-/// A layer that limits the requests of each client. Made by [`rate_limit`].
+/// A layer that limits each client's request rate. Create it with [`rate_limit`].
 #[derive(Clone)]
 pub struct RateLimit {
     table: Arc<Mutex<ClientTable>>,
@@ -27,14 +27,14 @@ pub struct RateLimit {
 }
 
 impl RateLimit {
-    /// Tells apart the clients behind these proxies, by the `X-Forwarded-For` that they send. Each is an address or a
-    /// network: `10.0.0.7`, `10.0.0.0/8`.
+    /// Identifies clients behind these proxies by the `X-Forwarded-For` header. Each proxy is an address or a
+    /// network, such as `10.0.0.7` or `10.0.0.0/8`.
     ///
-    /// Name only proxies that add to this header, or replace it. What it says of others is not believed, so no client
-    /// can make itself another one.
+    /// List only proxies that append to this header or replace it. Entries from other sources are ignored, so
+    /// a client cannot spoof its address.
     ///
     /// # Errors
-    /// When one is neither an address nor a network.
+    /// Returns an error if an entry is neither an address nor a network.
     pub fn trusted_proxies(
         mut self,
         proxies: impl IntoIterator<Item = impl AsRef<str>>,
@@ -44,15 +44,17 @@ impl RateLimit {
     }
 }
 
-/// Lets each client make `burst` requests at once and `per_second` in the long run; more are answered 429 with
-/// `Retry-After`.
+/// Limits each client to a sustained rate of `per_second` requests, with bursts of up to `burst`.
 ///
-/// A client is an IPv4 address or an IPv6 network of 64 bits, as [`serve`](crate::serve) gives it. Behind a proxy,
-/// the proxy is the one client, unless it is one of [`trusted_proxies`](RateLimit::trusted_proxies). Requests without an
+/// Further requests get a 429 response with `Retry-After`.
+///
+/// A client is an IPv4 address or an IPv6 /64 network, as reported by [`serve`](crate::serve). A proxy counts
+/// as one client unless you list it in [`trusted_proxies`](RateLimit::trusted_proxies). Requests without an
 /// address share one allowance.
 ///
 /// # Errors
-/// When either is zero, or `per_second` is above 1 000 000.
+/// Returns an error if either argument is zero, or if `per_second` is above 1 000 000.
+#[doc(alias = "throttle")]
 pub fn rate_limit(per_second: u32, burst: u32) -> Result<RateLimit, GuardError> {
     if per_second == 0 || burst == 0 {
         return Err(GuardError("a rate limit of zero lets nobody in: give at least 1"));

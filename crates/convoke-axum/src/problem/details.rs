@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::redact::redacted;
 
-/// An error answer in the form of RFC 9457: a body of type `application/problem+json` and the status with it.
+/// An RFC 9457 error response: a status and a body of type `application/problem+json`.
 ///
 /// ```
 /// use axum::response::IntoResponse;
@@ -52,7 +52,7 @@ struct FieldError {
 }
 
 impl ProblemDetails {
-    /// A problem with what a person reads about this occurrence.
+    /// Creates a problem with a human-readable explanation of this occurrence.
     pub fn new(status: StatusCode, detail: impl Into<String>) -> Self {
         let body = ProblemMembers {
             r#type: "about:blank".into(),
@@ -67,7 +67,7 @@ impl ProblemDetails {
         Self(Box::new(ProblemParts { status, body, headers: HeaderMap::new() }))
     }
 
-    /// A refusal, as its error says. It was executed.
+    /// Creates a problem from a handler's rejection, and marks the request as executed.
     pub fn refusal(error: &(impl Problem + ?Sized)) -> Self {
         let problem =
             Self::new(error.status(), error.to_string()).title(error.title()).executed(Executed::Yes);
@@ -78,7 +78,7 @@ impl ProblemDetails {
         }
     }
 
-    /// Adds a word that programs branch on. When it can stand in a URN, it also makes the problem's `type`.
+    /// Adds a machine-readable code. If the code is valid in a URN, it also determines the problem's `type`.
     #[must_use]
     pub fn code(mut self, code: impl Into<String>) -> Self {
         let code = code.into();
@@ -89,14 +89,14 @@ impl ProblemDetails {
         self
     }
 
-    /// Replaces the title, which is the words of the status at first.
+    /// Sets the title. Default: the status's reason phrase.
     #[must_use]
     pub fn title(mut self, title: impl Into<String>) -> Self {
         self.0.body.title = title.into();
         self
     }
 
-    /// Says whether the request was executed.
+    /// Sets whether the request was executed.
     #[must_use]
     pub fn executed(mut self, executed: Executed) -> Self {
         self.0.body.executed = Some(match executed {
@@ -108,7 +108,7 @@ impl ProblemDetails {
         self
     }
 
-    /// Adds a field and what is wrong with it.
+    /// Adds an invalid field and its problem.
     #[must_use]
     pub fn field(mut self, violation: Violation) -> Self {
         let Violation { field, message } = violation;
@@ -116,14 +116,14 @@ impl ProblemDetails {
         self
     }
 
-    /// Adds a header to the answer.
+    /// Adds a header to the response.
     #[must_use]
     pub fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.0.headers.insert(name, value);
         self
     }
 
-    /// Says after how many seconds another attempt makes sense.
+    /// Sets the number of seconds that the client should wait before it retries.
     #[must_use]
     pub fn retry_after(self, seconds: u64) -> Self {
         self.header(RETRY_AFTER, seconds.into())

@@ -14,7 +14,7 @@ use crate::ProblemDetails;
 /// The longest part of a rejection's text that is told.
 const REJECTION_BYTES_MAX: usize = 4096;
 
-/// A function makes the message from what `A`, a tuple of extractors, took from the request.
+/// A message source that builds the message by calling `F` with the tuple of extractors `A`.
 pub struct FromParts<F, A> {
     make: F,
     extractors: PhantomData<fn() -> A>,
@@ -27,10 +27,10 @@ pub struct FromParts<F, A> {
     note = "write the type of each argument: `|Path(id): Path<u64>| ShipOrder {{ id }}`"
 )]
 pub trait Make<A>: Clone + Send + Sync + 'static {
-    /// The message that the function makes.
+    /// The message that the function builds.
     type Message: Message;
 
-    /// Makes it.
+    /// Builds the message.
     fn make(&self, extracted: A) -> Self::Message;
 }
 
@@ -40,7 +40,7 @@ pub trait Make<A>: Clone + Send + Sync + 'static {
     note = "every argument is an axum extractor, and only the last one may read the body"
 )]
 pub trait Extractors<S, Via>: Sized + Send + 'static {
-    /// Extracts all, or answers for the first that cannot be.
+    /// Runs all extractors, or returns the error response of the first one that fails.
     fn extract(request: Request, state: &S) -> impl Future<Output = Result<Self, Box<Response>>> + Send;
 }
 

@@ -9,9 +9,9 @@ use super::error::{ServeError, ServeErrorKind};
 /// No deadline may be longer: a clock reading plus this still fits.
 const DURATION_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// The limits of one HTTP server. The defaults suit a service behind nothing.
+/// The timeouts and limits of an HTTP server. The defaults suit a service with no proxy in front of it.
 ///
-/// In a configuration file durations are written `"300ms"`, `"5s"`, `"2m"` or `"1h"`.
+/// In a configuration file, write durations as `"300ms"`, `"5s"`, `"2m"` or `"1h"`.
 ///
 /// ```
 /// use std::time::Duration;
@@ -24,43 +24,46 @@ const DURATION_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ServeConfig {
-    /// The time for which one request's head, and one TLS handshake, may take. Default: 5 s.
+    /// The time limit for a request's headers, and for a TLS handshake. Default: 5 s.
     #[serde(with = "convoke_core::backend::duration")]
     pub header_timeout: Duration,
-    /// The longest time that a request's whole body may take from the moment a handler reads it. Default: 10 s.
+    /// The time limit for a request's whole body, starting when the handler first reads it. Default: 10 s.
     #[serde(with = "convoke_core::backend::duration")]
     pub body_timeout: Duration,
-    /// The longest time that a handler may take until its response begins; then the answer is 504. Default: 30 s.
+    /// The time limit for a handler to start its response. After that, the client gets a 504 response.
+    /// Default: 30 s.
     #[serde(with = "convoke_core::backend::duration")]
     pub request_timeout: Duration,
-    /// The longest time that a client may take no byte of a response before the connection is closed. Default: 30 s.
+    /// How long a client may stop reading a response before the connection is closed. Default: 30 s.
     #[serde(with = "convoke_core::backend::duration")]
     pub write_timeout: Duration,
-    /// The longest time that a connection may wait for its next request. Default: 60 s.
+    /// How long an idle connection waits for its next request. Default: 60 s.
     #[serde(with = "convoke_core::backend::duration")]
     pub keep_alive_idle: Duration,
-    /// The time for which a shutdown goes on serving before it drains, so that a load balancer sees that readiness
-    /// dropped and sends nobody here any more; answers close their connections meanwhile. Longer than the balancer
-    /// needs to notice, or zero without one. Default: 0 s.
+    /// How long the server keeps serving after a shutdown starts, so that load balancers can notice that it
+    /// is not ready. Each response closes its connection during this time. Set it longer than your load
+    /// balancer takes to notice, or to zero if you have none. Default: 0 s.
     #[serde(with = "convoke_core::backend::duration")]
     pub drain_delay: Duration,
-    /// The time for which a shutdown waits for the requests in flight. Default: 10 s.
+    /// How long a shutdown waits for in-flight requests. Default: 10 s.
     #[serde(with = "convoke_core::backend::duration")]
     pub drain_timeout: Duration,
-    /// Connections open at once. For one more, the one that has waited for its client for longest is closed, but none whose
-    /// handler runs and does not wait for the rest of its request. While there is none to close, a few more are
-    /// answered `/livez` and `/readyz` alone. Default: 1024.
+    /// The maximum number of open connections. At the limit, a new connection replaces the one that has
+    /// waited longest for its client. A connection whose handler is running, and is not waiting for the
+    /// request body, is never closed. If none can be closed, a few extra connections are accepted for
+    /// `/livez` and `/readyz` only. Default: 1024.
     pub connections_max: usize,
-    /// Bytes of one request body; a longer one is answered 413. Default: 1 MiB.
+    /// The maximum size of a request body. A larger body gets a 413 response. Default: 1 MiB.
     pub body_bytes_max: u64,
-    /// Bytes that the pieces of all request bodies together may take. For more, the connections whose bodies made no
-    /// progress for longest are closed. At least twice `body_bytes_max`. Default: 8 MiB.
+    /// The maximum total size of all partly received request bodies. At the limit, the connections whose
+    /// bodies have stalled longest are closed. At least twice `body_bytes_max`. Default: 8 MiB.
     pub bodies_bytes_max: u64,
-    /// Bytes of one request's head; a longer one is answered 431. At least 1024. Default: 16 KiB.
+    /// The maximum size of a request's headers. Larger headers get a 431 response. At least 1024.
+    /// Default: 16 KiB.
     pub header_bytes_max: usize,
-    /// Header lines of one request; more are answered 431. At most 1024. Default: 64.
+    /// The maximum number of headers in a request. More get a 431 response. At most 1024. Default: 64.
     pub headers_max: usize,
-    /// The files TLS needs; without them the server speaks plain HTTP. Default: none.
+    /// The TLS certificate and key. Without them, the server uses plain HTTP. Default: none.
     pub tls: Option<TlsConfig>,
 }
 
@@ -85,91 +88,91 @@ impl Default for ServeConfig {
 }
 
 impl ServeConfig {
-    /// Sets how long one request's head, and one TLS handshake, may take.
+    /// Sets the time limit for a request's headers, and for a TLS handshake.
     #[must_use]
     pub fn header_timeout(mut self, timeout: Duration) -> Self {
         self.header_timeout = timeout;
         self
     }
 
-    /// Sets how long a request's whole body may take.
+    /// Sets the time limit for a request's whole body.
     #[must_use]
     pub fn body_timeout(mut self, timeout: Duration) -> Self {
         self.body_timeout = timeout;
         self
     }
 
-    /// Sets how long a handler may take until its response begins.
+    /// Sets the time limit for a handler to start its response.
     #[must_use]
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = timeout;
         self
     }
 
-    /// Sets how long a client may take no byte of a response.
+    /// Sets how long a client may stop reading a response.
     #[must_use]
     pub fn write_timeout(mut self, timeout: Duration) -> Self {
         self.write_timeout = timeout;
         self
     }
 
-    /// Sets how long a connection may wait for its next request.
+    /// Sets how long an idle connection waits for its next request.
     #[must_use]
     pub fn keep_alive_idle(mut self, timeout: Duration) -> Self {
         self.keep_alive_idle = timeout;
         self
     }
 
-    /// Sets how long a shutdown goes on serving before it drains.
+    /// Sets how long the server keeps serving after a shutdown starts.
     #[must_use]
     pub fn drain_delay(mut self, delay: Duration) -> Self {
         self.drain_delay = delay;
         self
     }
 
-    /// Sets how long a shutdown waits for the requests in flight.
+    /// Sets how long a shutdown waits for in-flight requests.
     #[must_use]
     pub fn drain_timeout(mut self, timeout: Duration) -> Self {
         self.drain_timeout = timeout;
         self
     }
 
-    /// Sets how many connections may be open at once.
+    /// Sets the maximum number of open connections.
     #[must_use]
     pub fn connections_max(mut self, max: usize) -> Self {
         self.connections_max = max;
         self
     }
 
-    /// Sets how many bytes one request body may have.
+    /// Sets the maximum size of a request body.
     #[must_use]
     pub fn body_bytes_max(mut self, max: u64) -> Self {
         self.body_bytes_max = max;
         self
     }
 
-    /// Sets how many bytes all request bodies together may take while they arrive.
+    /// Sets the maximum total size of all partly received request bodies.
     #[must_use]
     pub fn bodies_bytes_max(mut self, max: u64) -> Self {
         self.bodies_bytes_max = max;
         self
     }
 
-    /// Sets how many bytes one request's head may have.
+    /// Sets the maximum size of a request's headers.
     #[must_use]
     pub fn header_bytes_max(mut self, max: usize) -> Self {
         self.header_bytes_max = max;
         self
     }
 
-    /// Sets how many header lines one request may have.
+    /// Sets the maximum number of headers in a request.
     #[must_use]
     pub fn headers_max(mut self, max: usize) -> Self {
         self.headers_max = max;
         self
     }
 
-    /// Serves TLS with these files.
+    /// Enables TLS with these files.
     #[must_use]
     pub fn tls(mut self, tls: TlsConfig) -> Self {
         self.tls = Some(tls);
@@ -227,22 +230,24 @@ impl ServeConfig {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct TlsConfig {
-    /// The certificate chain, the server's own certificate first.
+    /// The certificate chain, starting with the server's own certificate.
     pub cert_path: PathBuf,
     /// The private key of the first certificate.
     pub key_path: PathBuf,
-    /// The authorities whose client certificates are asked for and demanded. Default: none.
+    /// The certificate authorities for client certificates. If this is set, clients must present one.
+    /// Default: none.
     #[serde(default)]
     pub client_ca_path: Option<PathBuf>,
 }
 
 impl TlsConfig {
-    /// A server with this certificate chain and private key that asks clients for no certificate.
+    /// Creates a TLS configuration that does not request client certificates.
     pub fn new(cert_path: impl Into<PathBuf>, key_path: impl Into<PathBuf>) -> Self {
         Self { cert_path: cert_path.into(), key_path: key_path.into(), client_ca_path: None }
     }
 
-    /// Refuses clients without a certificate from one of these authorities.
+    /// Requires a client certificate from one of these certificate authorities.
+    #[doc(alias = "mTLS")]
     #[must_use]
     pub fn client_ca(mut self, path: impl Into<PathBuf>) -> Self {
         self.client_ca_path = Some(path.into());

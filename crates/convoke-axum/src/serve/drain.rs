@@ -24,13 +24,13 @@ impl ServerStage {
     }
 }
 
-/// The fate of the requests that were in flight when a shutdown began.
+/// A summary of the requests that were in flight when a shutdown started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Drained {
-    /// Requests that were answered to the end.
+    /// The number of requests that completed.
     pub finished: usize,
-    /// Requests that were cut, because the client left or the time was up.
+    /// The number of requests that were aborted, because the client disconnected or the time ran out.
     pub aborted: usize,
 }
 

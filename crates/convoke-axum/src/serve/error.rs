@@ -1,20 +1,20 @@
 use std::fmt;
 use std::path::Path;
 
-/// A server could not start. The text says what to change, and in which file.
+/// An error that prevented a server from starting. The message names the fix and the affected file.
 #[derive(Debug)]
 pub struct ServeError {
     kind: ServeErrorKind,
     text: String,
 }
 
-/// The reason why a server did not start.
+/// The kind of a [`ServeError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ServeErrorKind {
-    /// A limit in the configuration is of no use.
+    /// A limit in the configuration is invalid.
     Config,
-    /// A certificate or key could not be read, or they do not fit together.
+    /// A certificate or key could not be read, or they do not match.
     Tls,
 }
 
@@ -29,7 +29,7 @@ impl ServeError {
         Self::new(ServeErrorKind::Tls, format!("cannot use the TLS {what} {path}: {reason}"))
     }
 
-    /// The kind of the error, for callers that branch on it.
+    /// Returns the kind of this error.
     pub fn kind(&self) -> ServeErrorKind {
         self.kind
     }

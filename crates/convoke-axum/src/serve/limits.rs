@@ -12,10 +12,11 @@ const PROGRESS_BYTES: u64 = 64 * 1024;
 /// The longest time without progress, unless [`UploadLimits::stall_timeout`] says otherwise.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The limits of a route that takes long bodies, such as files, in place of those of the server.
+/// A layer that replaces the server's body limits for a route that accepts large uploads.
 ///
-/// The body may take as long as it makes progress: 64 KiB, or the rest of it, within each
-/// [`stall_timeout`](Self::stall_timeout). The time of the handler begins anew with each progress.
+/// An upload can take any amount of time as long as it makes progress. In each
+/// [`stall_timeout`](Self::stall_timeout), the client must send 64 KiB or the rest of the body. Progress also
+/// restarts the handler's timeout.
 ///
 /// ```
 /// use axum::{Router, body::Body, routing::post};
@@ -31,7 +32,7 @@ pub struct UploadLimits {
 }
 
 impl UploadLimits {
-    /// Bodies of at most so many bytes.
+    /// Allows bodies of up to `bytes_max` bytes.
     #[must_use]
     pub fn new(bytes_max: u64) -> Self {
         Self { bytes_max, stall_timeout: STALL_TIMEOUT }
@@ -53,7 +54,7 @@ impl<S> Layer<S> for UploadLimits {
     }
 }
 
-/// A route behind [`UploadLimits`].
+/// A service wrapped in [`UploadLimits`].
 #[derive(Debug, Clone)]
 pub struct UploadService<S> {
     inner: S,

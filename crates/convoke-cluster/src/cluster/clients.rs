@@ -8,15 +8,15 @@ use crate::{
 };
 
 impl Cluster {
-    /// Starts this node, with the key-value store as what is replicated.
+    /// Starts this node with the built-in key-value store as its state machine.
     ///
     /// # Errors
-    /// As [`start_with`](Self::start_with).
+    /// The same as [`start_with`](Self::start_with).
     pub async fn start(config: Config) -> Result<Self, Error> {
         Self::start_with(config, Machine::default()).await
     }
 
-    /// The replicated key-value store. Keeps the node alive as long as it lives.
+    /// Returns a handle to the replicated key-value store. The handle keeps the node alive.
     #[must_use]
     pub fn kv(&self) -> Kv {
         let kv = Kv::new(Arc::clone(&self.inner) as _, Arc::clone(&self.inner.system));
@@ -25,15 +25,15 @@ impl Cluster {
 }
 
 impl<M: StateMachine> Cluster<M> {
-    /// A lock that the cluster keeps, under this name.
+    /// Returns a handle to the distributed lock with this name. It does not acquire the lock.
     pub fn lock(&self, name: impl Into<String>) -> Lock {
         LockRequests::new(Arc::clone(&self.inner) as _, Arc::clone(&self.inner.system)).lock(name)
     }
 
-    /// Holds this lock when nobody else does, and answers `None` at once when somebody does.
+    /// Acquires the lock if it is free, and otherwise returns `None` immediately.
     ///
     /// # Errors
-    /// As [`Lock::try_acquire`].
+    /// The same as [`Lock::try_acquire`].
     pub async fn try_lock(&self, name: impl Into<String>) -> Result<Option<Guard>, Error> {
         self.lock(name).try_acquire().await
     }

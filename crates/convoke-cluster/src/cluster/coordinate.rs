@@ -17,14 +17,16 @@ use crate::{StateMachine, engine::bootstrap::NodePhase};
 const STOP_WITHIN: Duration = Duration::from_secs(5);
 
 impl<M: StateMachine> Cluster<M> {
-    /// The state of the cluster, as this node sees it.
+    /// Returns the cluster's health, as this node sees it.
     #[must_use]
     pub fn health(&self) -> CoordinatorHealth {
         self.inner.health()
     }
 
-    /// Leaves in order: hands leadership over when there is somebody to take it, within
-    /// [`leave_timeout`](crate::Config::leave_timeout), then stops. The node stays a member: see
+    /// Shuts this node down gracefully.
+    ///
+    /// A leader first tries to transfer leadership, for up to
+    /// [`leave_timeout`](crate::Config::leave_timeout). The node remains a member. To change that, use
     /// [`remove`](Self::remove).
     pub async fn shutdown(&self) {
         self.inner.stop(Instant::now() + self.inner.config.leave_timeout).await;

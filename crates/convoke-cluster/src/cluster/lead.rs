@@ -10,20 +10,23 @@ use super::{Cluster, ClusterInner};
 use crate::{StateMachine, engine::role::KnownLeader};
 
 impl<M: StateMachine> Cluster<M> {
-    /// Watches who leads, now and from now on. Turns away from `Leader` before another node can lead.
+    /// Returns a receiver for this node's view of the leader. The value changes from `Leader` before another
+    /// node can lead.
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.subscribe()
     }
 
-    /// Returns `true` if this node leads. Not a check: by the time it is looked at another one may lead. Use
-    /// [`run_if_leader`](Self::run_if_leader) for what only the leader may do.
+    /// Returns `true` if this node believes that it is the leader.
+    ///
+    /// The result may already be stale. Use [`run_if_leader`](Self::run_if_leader) for work that only the
+    /// leader may do.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.inner.leadership.borrow().is_leader()
     }
 
-    /// The leader, this node or another one, and where it is reached.
+    /// Returns the leader and its address. The leader may be this node.
     #[must_use]
     pub fn leader(&self) -> Option<LeaderInfo> {
         let node = self.inner.running()?;
@@ -36,10 +39,10 @@ impl<M: StateMachine> Cluster<M> {
         }
     }
 
-    /// Waits until this node leads.
+    /// Waits until this node is the leader.
     ///
     /// # Errors
-    /// When it does not within this time, and who does.
+    /// Returns an error with the current leader if the timeout expires.
     pub async fn wait_for_leadership(&self, timeout: Duration) -> Result<Fence, NotLeader> {
         let deadline = Instant::now() + timeout;
         let mut leadership = self.leadership();
@@ -58,10 +61,10 @@ impl<M: StateMachine> Cluster<M> {
         }
     }
 
-    /// Waits until there is a leader, here or elsewhere.
+    /// Waits until any node is the leader.
     ///
     /// # Errors
-    /// When there is none within this time.
+    /// Returns an error if the timeout expires.
     pub async fn wait_for_leader(&self, timeout: Duration) -> Result<LeaderInfo, NotLeader> {
         let mut leadership = self.leadership();
         let found = async {
@@ -77,23 +80,25 @@ impl<M: StateMachine> Cluster<M> {
         found.ok().flatten().ok_or_else(NotLeader::default)
     }
 
-    /// Confirms, by a majority or by a lease that has not ended, that this node leads after the call was made.
+    /// Confirms that this node is the leader at some time after this call, through a majority or an unexpired
+    /// lease.
     ///
     /// # Errors
-    /// When it does not, or that could not be confirmed before the deadline.
+    /// Returns an error if this node is not the leader, or if that cannot be confirmed before the deadline.
     pub async fn confirm_leadership(&self, deadline: Instant) -> Result<Fence, NotLeader> {
         self.inner.confirm(deadline).await
     }
 
-    /// Runs this while this node leads: only when leadership was confirmed first, and no longer than it lasts. When
-    /// leadership ends, or its lease by this node's own clock, the body is dropped at its next await, before another
-    /// node can lead.
+    /// Confirms that this node is the leader, and runs `body` for as long as it stays the leader.
     ///
-    /// The [`Fence`] grows with each leader. A process that was stopped for a while may run some instructions before it
-    /// notices: whatever the body writes elsewhere should carry the fence, and be refused behind a greater one.
+    /// If leadership is lost, or the lease expires by this node's clock, `body` is cancelled at its next
+    /// await. This happens before another node can lead.
+    ///
+    /// A paused process can resume briefly before it notices that. Include the [`Fence`] in every external
+    /// write, and have the store reject older fencing tokens. The token increases with each leader.
     ///
     /// # Errors
-    /// When this node does not lead, or no longer: then the body was cut short.
+    /// Returns an error if this node is not the leader, or if it lost leadership and `body` was cancelled.
     pub async fn run_if_leader<T>(&self, body: impl AsyncFnOnce(Fence) -> T) -> Result<T, NotLeader> {
         let deadline = Instant::now() + self.inner.config.forward_timeout;
         let node = self.inner.node(deadline).await.map_err(|_| NotLeader::default())?;

@@ -19,7 +19,7 @@ const CHANGE_WITHIN: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemberInfo {
-    /// The member's number. Never used again.
+    /// The member's ID, which is never reused.
     pub id: NodeId,
     /// The member's names and addresses.
     pub member: Member,
@@ -32,15 +32,15 @@ pub struct MemberInfo {
 /// The role of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// A voter, which counts for the majority.
+    /// A member that votes and counts toward the majority.
     Voter,
-    /// A learner, which follows and counts for nothing.
+    /// A member that replicates the log, but does not vote or count toward the majority.
     Learner,
 }
 
 impl MemberInfo {
-    /// Returns `true` if it has taken part with the disk it has. One that comes with another disk is refused from then
-    /// on.
+    /// Returns `true` if the member has participated with its current disk. From then on, the cluster rejects
+    /// this member if it comes back with a different disk.
     #[must_use]
     pub fn has_settled(&self) -> bool {
         self.member.disk.is_some()
@@ -48,7 +48,7 @@ impl MemberInfo {
 }
 
 impl<M: StateMachine> Cluster<M> {
-    /// Everybody, as this node knows it.
+    /// Returns all members, as this node knows them.
     #[must_use]
     pub fn members(&self) -> Vec<MemberInfo> {
         let Some(node) = self.inner.running() else { return Vec::new() };
@@ -63,59 +63,65 @@ impl<M: StateMachine> Cluster<M> {
         members.map(info).collect()
     }
 
-    /// Tells this node where a member of the cluster listens, beside [`Config::join`](crate::Config::join). Of use while it waits
-    /// for its place.
+    /// Adds a member's address to those in [`Config::join`](crate::Config::join). It has an effect only while
+    /// this node is waiting to join.
     pub fn join_at(&self, address: impl Into<String>) {
         let address = address.into();
         self.inner.members_at.send_if_modified(|known| known.insert(address));
     }
 
-    /// Adds a node that votes as soon as it has caught up. Returns when it is a member, also when it does not run yet: whoever
-    /// leads calls it at its address until it is there. A member of this name at this address stays what it is.
+    /// Adds a member that becomes a voter once it has caught up.
+    ///
+    /// This returns as soon as the node is a member, even if it is not running yet. The leader keeps trying
+    /// to connect to it. If a member with this name and address already exists, it is unchanged.
     ///
     /// # Errors
-    /// When another member has this name or this address, or there is no leader.
+    /// Returns an error if another member has this name or address, or if there is no leader.
     pub async fn add_voter(&self, member: Member) -> Result<NodeId, Error> {
         self.change(MembershipChange::AddVoter(member)).await
     }
 
-    /// Adds a node that does not vote until it is [promoted](Self::promote). It is called as with
-    /// [`add_voter`](Self::add_voter). Its number is new, whatever its name was before.
+    /// Adds a member that does not vote until it is [promoted](Self::promote).
+    ///
+    /// The leader connects to it as for [`add_voter`](Self::add_voter). It gets a new ID, even if its name
+    /// was used before.
     ///
     /// # Errors
-    /// When the cluster refuses it, or there is no leader.
+    /// Returns an error if the cluster rejects the member or there is no leader.
     pub async fn add_learner(&self, member: Member) -> Result<NodeId, Error> {
         self.change(MembershipChange::AddLearner(member)).await
     }
 
-    /// Lets a learner vote, as soon as it has caught up.
+    /// Makes a learner a voter once it has caught up.
     ///
     /// # Errors
-    /// When it did not catch up in time, is no member, or there is no leader.
+    /// Returns an error if the learner does not catch up in time or is not a member, or if there is no
+    /// leader.
     pub async fn promote(&self, id: NodeId) -> Result<(), Error> {
         self.change(MembershipChange::Promote(id)).await.map(drop)
     }
 
-    /// Removes a member for good. When it leads, it hands over first.
+    /// Removes a member permanently. If it is the leader, it transfers leadership first.
     ///
     /// # Errors
-    /// When there is no leader, or nobody who could take over.
+    /// Returns an error if there is no leader, or no member that could take over.
     pub async fn remove(&self, id: NodeId) -> Result<(), Error> {
         self.change(MembershipChange::Remove(id)).await.map(drop)
     }
 
-    /// Puts a learner in the place of a voter, in one step: a member that will not come back, say.
+    /// Atomically replaces a voter with a learner, for example after a permanent failure.
     ///
     /// # Errors
-    /// As [`promote`](Self::promote) and [`remove`](Self::remove).
+    /// The same as [`promote`](Self::promote) and [`remove`](Self::remove).
     pub async fn replace(&self, old: NodeId, new: NodeId) -> Result<(), Error> {
         self.change(MembershipChange::Replace { old, new }).await.map(drop)
     }
 
-    /// Hands leadership to this voter, or to the one that has most of the log. What runs for the leader ends first.
+    /// Transfers leadership to this voter or, for `None`, to the most up-to-date one. Leader-only work is
+    /// stopped first.
     ///
     /// # Errors
-    /// When it cannot take over, or there is no leader.
+    /// Returns an error if the target cannot take over or there is no leader.
     pub async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<NodeId, Error> {
         self.inner.transfer(to).await
     }

@@ -12,7 +12,7 @@ pub(super) struct ClusterGauges {
 }
 
 impl<M: StateMachine> Cluster<M> {
-    /// The measurements of this node, now.
+    /// Returns a snapshot of this node's metrics.
     #[must_use]
     pub fn metrics(&self) -> Metrics {
         self.inner.metrics()

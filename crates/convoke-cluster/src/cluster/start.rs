@@ -60,20 +60,24 @@ pub(crate) struct ClusterWorld {
 }
 
 impl<M: StateMachine> Cluster<M> {
-    /// Starts this node with a state machine of your own, in its first state. What was kept is restored into it.
+    /// Starts this node with a custom state machine. Pass the machine in its initial state. Any stored state
+    /// is restored into it.
     ///
     /// # Errors
-    /// A configuration that is wrong, a port that is taken, a disk that cannot be used; and that the cluster refuses
-    /// this node, when that is heard soon.
+    /// Returns an error if the configuration is invalid, the port is in use or the disk is unusable. It also
+    /// fails if the cluster rejects this node soon after it starts.
     pub async fn start_with(config: Config, machine: M) -> Result<Self, Error> {
         Ok(Self::of(ClusterInner::start(config, ReplicatedState::new(machine)).await?))
     }
 
-    /// Serves a connection of another member that arrived at an HTTP server of ours: a `GET` of [`UPGRADE_PATH`] with
-    /// `Upgrade:` [`UPGRADE_PROTOCOL`], answered with `101`. Returns when it ends.
+    /// Serves another member's connection that arrived through your HTTP server, and returns when the
+    /// connection ends.
     ///
-    /// `peer` is who called, as the HTTP server knows it. A cluster without a secret and without TLS lets callers in from
-    /// this machine alone: whoever reaches the HTTP server could pretend to be a member.
+    /// Call it after you respond with `101` to a `GET` of [`UPGRADE_PATH`] with `Upgrade:`
+    /// [`UPGRADE_PROTOCOL`].
+    ///
+    /// `peer` is the client's address. Without a secret or TLS, the cluster accepts only local peers, because
+    /// any HTTP client could otherwise impersonate a member.
     pub async fn serve_upgraded(
         &self,
         wire: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,

@@ -15,10 +15,10 @@ const COMMAND_BYTES_MAX: usize = 3 * 1024 * 1024;
 const LOG_BYTES_MIN: u64 = 1024 * 1024;
 
 impl Config {
-    /// Checks that a node can start with it.
+    /// Validates the configuration.
     ///
     /// # Errors
-    /// Everything that is wrong with it at once, each key with its remedy.
+    /// Returns all problems together, each with its key and its fix.
     pub fn check(&self) -> Result<(), Error> {
         let problems = self.problems();
         if problems.is_empty() { Ok(()) } else { Err(wrong(&problems)) }

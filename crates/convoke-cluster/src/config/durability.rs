@@ -1,24 +1,32 @@
 use std::time::Duration;
 
-/// The moment from which an entry of the log counts as kept by a member.
+/// When a member counts a log entry as stored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Durability {
-    /// An entry is kept when it is on the disk. What was acknowledged survives a power cut of all members at once.
-    /// Entries that arrive together share one sync.
+    /// After it is synced to disk. Acknowledged writes survive a simultaneous power failure on all members.
+    /// Concurrent entries share one sync.
+    ///
+    /// Configuration files call this `DiskFirst`.
+    #[doc(alias = "DiskFirst")]
     #[default]
     Sync,
-    /// An entry is kept when it is in memory, and on the disk soon after. A power cut can lose what was acknowledged in
-    /// the last `interval`, and no more than the last `threshold` entries: of a majority at once, or of one member when
-    /// another fails before it caught up. Processes that die lose nothing, and votes are always synced.
+    /// Once it is in memory. It is synced shortly afterwards.
+    ///
+    /// A power failure can lose the writes acknowledged in the last `interval`, up to `threshold` entries.
+    /// This happens if a majority loses power together, or if one member does and another fails before it has
+    /// caught up. A process crash loses nothing, and votes are always synced.
+    ///
+    /// Configuration files call this `MemFirst`.
+    #[doc(alias = "MemFirst")]
     Batched {
-        /// So many entries are synced at once, however young they are.
+        /// The number of unsynced entries that triggers a sync.
         threshold: u32,
-        /// So old may an entry be that is not synced.
+        /// The maximum age of an unsynced entry.
         interval: Duration,
     },
 }
 
 impl Durability {
-    /// A sync for each thousand entries, or every 10 ms.
+    /// Syncs every 1,000 entries or every 10 ms, whichever comes first.
     pub const BATCHED: Self = Self::Batched { threshold: 1000, interval: Duration::from_millis(10) };
 }

@@ -18,37 +18,39 @@ const SEPARATOR: &str = "__";
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 impl Config {
-    /// Reads a file: YAML when it ends in `.yaml` or `.yml`, else TOML. A path without an ending stands for the file with
-    /// one of these.
+    /// Reads a configuration file: YAML if the path ends in `.yaml` or `.yml`, and TOML otherwise. You can
+    /// omit the extension.
     ///
     /// # Errors
-    /// Everything that is wrong with it at once, each key with its remedy.
+    /// Returns all problems together, each with its key and its fix.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, Error> {
         Self::from_sources(Some(path.as_ref()), [])
     }
 
-    /// Reads variables such as `CONVOKE_CLUSTER__NODE_ID` or `CONVOKE_RAFT__PERSISTENCE__STRATEGY`: the key of a file in
-    /// capitals, its parts two underscores apart. Lists have commas. `Cluster__LocalNodeEndpoint` and
-    /// `Cluster__Members__0` are read as well.
+    /// Reads the configuration from environment variables, such as `CONVOKE_CLUSTER__NODE_ID` or
+    /// `CONVOKE_RAFT__PERSISTENCE__STRATEGY`.
+    ///
+    /// A variable's name is the file key in upper case, with two underscores between its parts. Lists are
+    /// comma-separated. `Cluster__LocalNodeEndpoint` and `Cluster__Members__0` are also accepted.
     ///
     /// # Errors
-    /// As [`from_file`](Self::from_file).
+    /// The same as [`from_file`](Self::from_file).
     pub fn from_env() -> Result<Self, Error> {
         Self::from_sources(None, variables())
     }
 
-    /// Reads a file, and lets variables override it.
+    /// Reads a configuration file, and applies environment variables on top.
     ///
     /// # Errors
-    /// As [`from_file`](Self::from_file).
+    /// The same as [`from_file`](Self::from_file).
     pub fn from_file_and_env(path: impl AsRef<Path>) -> Result<Self, Error> {
         Self::from_sources(Some(path.as_ref()), variables())
     }
 
-    /// A file, if there is one, overridden by variables, given by their names.
+    /// Reads an optional configuration file, and applies the given variables on top.
     ///
     /// # Errors
-    /// As [`from_file`](Self::from_file).
+    /// The same as [`from_file`](Self::from_file).
     pub fn from_sources(
         file: Option<&Path>,
         variables: impl IntoIterator<Item = (String, String)>,

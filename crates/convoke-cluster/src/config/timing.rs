@@ -1,29 +1,32 @@
 use std::time::Duration;
 
-/// The times by which a cluster notices that its leader is gone, and what it bears before it thinks so.
+/// The heartbeat interval and election timeouts, which determine how quickly a failed leader is replaced.
 ///
-/// A rule for other networks: `election_timeout.0` is at least ten times the round trip, ten times the slow (99th percentile)
-/// sync of the disk, and three times the heartbeat. The lease of a leader is as long as `election_timeout.1`.
+/// For custom values, make `election_timeout.0` at least ten times the network round trip, ten times the
+/// disk's p99 sync time, and three times the heartbeat interval. The leader's lease lasts for
+/// `election_timeout.1`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Timing {
-    /// The interval at which a leader is heard.
+    /// The interval between the leader's heartbeats.
     pub heartbeat_interval: Duration,
-    /// Without a leader, a node waits for the lease (the longer of the two) and then a random time between the two
-    /// before it stands for election.
+    /// The minimum and maximum election timeout. After it loses contact with the leader, a node waits for the
+    /// maximum, and then for a random time between the two, before it campaigns.
     pub election_timeout: (Duration, Duration),
 }
 
 impl Timing {
-    /// 80 ms and 250 to 400 ms: a new leader after about 0.65 s and the votes.
+    /// An 80 ms heartbeat and an election timeout of 250 to 400 ms. An election starts about 0.65 s after a
+    /// leader fails.
     pub const DEFAULT: Self = Self::of_millis(80, 250, 400);
-    /// 50 ms and 150 to 300 ms: after about 0.45 s and the votes, for machines that are never busy on a network that is
-    /// never slow.
+    /// A 50 ms heartbeat and an election timeout of 150 to 300 ms, for lightly loaded machines on a fast
+    /// network. An election starts about 0.45 s after a leader fails.
     pub const LAN_FAST: Self = Self::of_millis(50, 150, 300);
-    /// 150 ms and 500 to 1000 ms: after about 1.5 s and the votes, for members in several places or on shared hosts.
+    /// A 150 ms heartbeat and an election timeout of 500 to 1000 ms, for several sites or shared hosts. An
+    /// election starts about 1.5 s after a leader fails.
     pub const WAN: Self = Self::of_millis(150, 500, 1000);
 
-    /// Times of your own.
+    /// Creates custom timing.
     #[must_use]
     pub const fn new(heartbeat_interval: Duration, election_timeout: (Duration, Duration)) -> Self {
         Self { heartbeat_interval, election_timeout }
@@ -33,7 +36,7 @@ impl Timing {
         Self::new(Duration::from_millis(heartbeat), (Duration::from_millis(min), Duration::from_millis(max)))
     }
 
-    /// The timing of this name: `default`, `lan-fast` or `wan`.
+    /// Returns the preset with this name: `default`, `lan-fast` or `wan`.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         match name {

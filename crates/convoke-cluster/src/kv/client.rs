@@ -17,7 +17,7 @@ use crate::{
     state::{ReplicatedState, Shared},
 };
 
-/// The longest time that a call takes, unless [`Kv::timeout`] or the call's own `timeout` says otherwise.
+/// The default timeout of a call. Override it with [`Kv::timeout`] or the call's own `timeout`.
 pub const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A handle to the replicated key-value store. Cloning is cheap.
@@ -59,14 +59,14 @@ impl Kv {
         self
     }
 
-    /// Sets the longest time that each call takes. Default: [`TIMEOUT`].
+    /// Sets the timeout of each call. Default: [`TIMEOUT`].
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// Sets the consistency of reads that do not say. Default: the node's
+    /// Sets the consistency of reads that do not specify one. Default: the node's
     /// [`Config::consistency`](crate::Config::consistency).
     #[must_use]
     pub fn consistency(mut self, consistency: Consistency) -> Self {
@@ -74,12 +74,13 @@ impl Kv {
         self
     }
 
-    /// Writes a value, whatever was there. Answers its version.
+    /// Writes a value unconditionally, and returns its version.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Put {
         Put::new(self, Write::put(key, value))
     }
 
-    /// Writes a value if what is there is as expected, and changes nothing otherwise.
+    /// Writes a value only if the key is in the expected state.
+    #[doc(alias = "cas")]
     pub fn compare_and_swap(
         &self,
         key: impl AsRef<[u8]>,
@@ -89,27 +90,27 @@ impl Kv {
         CompareAndSwap::new(self, Write::put(key, value).expecting(expected))
     }
 
-    /// Deletes a key if its version is this one, and changes nothing otherwise.
+    /// Deletes a key only if it has this version.
     pub fn compare_and_delete(&self, key: impl AsRef<[u8]>, version: u64) -> CompareAndSwap {
         CompareAndSwap::new(self, Write::delete(key).expecting(version))
     }
 
-    /// Deletes a key. Answers whether it was there.
+    /// Deletes a key, and returns whether it existed.
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Delete {
         Delete::new(self, Write::delete(key))
     }
 
-    /// Reads a key. [`Consistency::Linearizable`] unless told otherwise.
+    /// Reads a key. The default consistency is [`Consistency::Linearizable`].
     pub fn get(&self, key: impl AsRef<[u8]>) -> Get {
         Get::new(self, key.as_ref())
     }
 
-    /// Reads the keys that start with `prefix`, in their order, page by page.
+    /// Reads one page of the keys that start with `prefix`, in key order.
     pub fn scan(&self, prefix: impl AsRef<[u8]>) -> Scan {
         Scan::new(self, prefix.as_ref())
     }
 
-    /// Tells every change of a key that starts with `prefix`.
+    /// Subscribes to changes of the keys that start with `prefix`.
     pub fn watch(&self, prefix: impl AsRef<[u8]>) -> StartWatch {
         StartWatch::new(self, prefix.as_ref())
     }

@@ -6,11 +6,12 @@ use convoke_core::BoxFuture;
 use super::{Kv, Machine, Value};
 use crate::{Consistency, Error, metrics::KvOperation};
 
-/// A read of one key, made when it is awaited. `None` when nothing is there.
+/// A read of one key, which runs when you await it. It returns `None` if the key does not exist.
 ///
 /// # Errors
-/// [`ErrorKind::NoLeader`](crate::ErrorKind::NoLeader) and [`ErrorKind::NoQuorum`](crate::ErrorKind::NoQuorum) when
-/// nobody can say before the deadline that the copy is fresh enough; never with [`eventual`](Self::eventual).
+/// Returns [`ErrorKind::NoLeader`](crate::ErrorKind::NoLeader) or
+/// [`ErrorKind::NoQuorum`](crate::ErrorKind::NoQuorum) if the requested consistency cannot be confirmed
+/// before the deadline. An [`eventual`](Self::eventual) read never returns these.
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is awaited"]
 pub struct Get {
@@ -27,17 +28,18 @@ impl Get {
         Self { kv: kv.clone(), key, consistency, timeout }
     }
 
-    /// Sees everything that was acknowledged before. The default, unless the configuration says otherwise.
+    /// Makes the read see every previously acknowledged write. This is the default, unless you configure
+    /// another.
     pub fn linearizable(self) -> Self {
         self.consistency(Consistency::Linearizable)
     }
 
-    /// Reads without asking a majority while the leader's lease holds.
+    /// Reads without contacting a majority while the leader's lease is valid.
     pub fn lease(self) -> Self {
         self.consistency(Consistency::Lease)
     }
 
-    /// Reads what this node has, which may be old. Waits for nobody.
+    /// Reads this node's local state immediately. It may be stale.
     pub fn eventual(self) -> Self {
         self.consistency(Consistency::Eventual)
     }
@@ -48,7 +50,7 @@ impl Get {
         self
     }
 
-    /// Sets the longest time that the read takes.
+    /// Sets the timeout of the read.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self

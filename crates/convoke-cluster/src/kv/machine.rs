@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{At, StateMachine, codec};
 
-/// The replicated half of the store: what [`Kv`](crate::kv::Kv) writes to and reads from.
+/// The state machine behind [`Kv`](crate::kv::Kv).
 #[derive(Debug, Clone)]
 pub struct Machine {
     entries: OrdMap<StoredKey, KvEntry>,
@@ -56,7 +56,8 @@ impl Default for Machine {
 }
 
 impl Machine {
-    /// An empty store that takes at most so many bytes of keys and values. Must be the same on all members.
+    /// Creates an empty store with a limit on the total size of keys and values. Use the same limit on all
+    /// members.
     #[must_use]
     pub fn with_bytes_max(bytes_max: u64) -> Self {
         Self {

@@ -5,11 +5,11 @@ use convoke_core::BoxFuture;
 use super::{Kv, Write, machine::KvAnswer};
 use crate::{Error, ErrorKind};
 
-/// A write that is made when it is awaited. Answers the version of the value: the place of the write in the log.
+/// A write that runs when you await it. It returns the value's version, which is the write's log index.
 ///
 /// # Errors
-/// [`ErrorKind::TimedOut`]: it may have been made, or may still be. [`ErrorKind::TooLarge`], [`ErrorKind::Full`] and
-/// [`ErrorKind::Fenced`]: it was not.
+/// After [`ErrorKind::TimedOut`], the write may have been applied, or may still be. After
+/// [`ErrorKind::TooLarge`], [`ErrorKind::Full`] or [`ErrorKind::Fenced`], it was not.
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is awaited"]
 pub struct Put {
@@ -18,22 +18,22 @@ pub struct Put {
     timeout: Duration,
 }
 
-/// A write or a deletion that was made.
+/// The result of a successful write or deletion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Written {
-    /// The place of the write in the log. For a value it is its version.
+    /// The log index of the write, which is also the value's version.
     pub version: u64,
-    /// The term of the leader that took the write.
+    /// The term of the leader that accepted the write.
     pub term: u64,
-    /// True if the key was there before.
+    /// True if the key existed before.
     pub existed: bool,
 }
 
-/// A deletion that is made when it is awaited. Answers whether the key was there.
+/// A deletion that runs when you await it. It returns whether the key existed.
 ///
 /// # Errors
-/// As for [`Put`].
+/// The same as [`Put`].
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is awaited"]
 pub struct Delete(Put);
@@ -43,28 +43,28 @@ impl Put {
         Self { kv: kv.clone(), write, timeout: kv.default_timeout() }
     }
 
-    /// Ends the value after so long, by the time of the log. Without it, it stays.
+    /// Expires the value after this time, measured by the log's clock. By default a value never expires.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.write = self.write.ttl(ttl);
         self
     }
 
-    /// Refuses it when a newer fence was seen under this name, in the same step.
+    /// Atomically rejects the write if a newer fencing token has been used with this name.
     pub fn fence(mut self, name: &str, fence: u64) -> Self {
         self.write = self.write.fenced(name, fence);
         self
     }
 
-    /// Sets the longest time that the write takes.
+    /// Sets the timeout of the write.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// Makes the write, and answers with its term as well, and whether the key was there.
+    /// Runs the write, and also returns its term and whether the key existed.
     ///
     /// # Errors
-    /// As for [`Put`].
+    /// The same as [`Put`].
     pub async fn detailed(self) -> Result<Written, Error> {
         match self.kv.propose(self.write.command(), self.timeout).await? {
             (KvAnswer::Done { index, existed }, term) => Ok(Written { version: index, term, existed }),
@@ -78,20 +78,20 @@ impl Delete {
         Self(Put::new(kv, write))
     }
 
-    /// As [`Put::fence`].
+    /// Like [`Put::fence`].
     pub fn fence(self, name: &str, fence: u64) -> Self {
         Self(self.0.fence(name, fence))
     }
 
-    /// Sets the longest time that the deletion takes.
+    /// Sets the timeout of the deletion.
     pub fn timeout(self, timeout: Duration) -> Self {
         Self(self.0.timeout(timeout))
     }
 
-    /// Makes the deletion, and answers with its place in the log as well.
+    /// Runs the deletion, and also returns its log index.
     ///
     /// # Errors
-    /// As for [`Put`].
+    /// The same as [`Put`].
     pub async fn detailed(self) -> Result<Written, Error> {
         self.0.detailed().await
     }

@@ -6,13 +6,14 @@ use convoke_core::BoxFuture;
 use super::{Kv, Machine, Page, limits::PAGE_MAX};
 use crate::{Consistency, Error, metrics::KvOperation};
 
-/// A read of one page of the keys with a prefix, made when it is awaited.
+/// A read of one page of keys with a prefix, which runs when you await it.
 ///
-/// A page is of one moment, and the next page of a later one. A page may hold fewer keys than asked for and still
-/// not be the last: the last one has no [`next`](Page::next).
+/// Each page is a consistent snapshot, but later pages may reflect later writes. A short page is not
+/// necessarily the last. Only the last page has no [`next`](Page::next).
 ///
 /// # Errors
-/// As for [`Get`](super::Get), and [`ErrorKind::Refused`](crate::ErrorKind::Refused) for a limit that is none.
+/// The same as [`Get`](super::Get), and [`ErrorKind::Refused`](crate::ErrorKind::Refused) for an invalid
+/// limit.
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is awaited"]
 pub struct Scan {
@@ -38,36 +39,37 @@ impl Scan {
         }
     }
 
-    /// Goes on where another page ended: with its [`Page::next`].
+    /// Continues after a previous page. Pass that page's [`Page::next`].
     pub fn after(mut self, next: impl Into<Bytes>) -> Self {
         self.after = Some(next.into());
         self
     }
 
-    /// Keys in the page, from 1 to [`PAGE_MAX`], which is the default.
+    /// Sets the number of keys in the page, from 1 to [`PAGE_MAX`]. The default is the maximum.
     pub fn limit(mut self, keys: usize) -> Self {
         self.limit = keys;
         self
     }
 
-    /// Reads only so many bytes of each value, from its beginning, so that a page holds more keys. With 0 there are keys,
-    /// versions and [sizes](crate::kv::Value::size) alone.
+    /// Truncates each value to this many bytes, so that more keys fit in a page. With 0, you get only keys,
+    /// versions and [sizes](crate::kv::Value::size).
     pub fn value_bytes_max(mut self, bytes: usize) -> Self {
         self.value_bytes_max = bytes;
         self
     }
 
-    /// Sees everything that was acknowledged before. The default, unless the configuration says otherwise.
+    /// Makes the read see every previously acknowledged write. This is the default, unless you configure
+    /// another.
     pub fn linearizable(self) -> Self {
         self.consistency(Consistency::Linearizable)
     }
 
-    /// Reads without asking a majority while the leader's lease holds.
+    /// Reads without contacting a majority while the leader's lease is valid.
     pub fn lease(self) -> Self {
         self.consistency(Consistency::Lease)
     }
 
-    /// Reads what this node has, which may be old. Waits for nobody.
+    /// Reads this node's local state immediately. It may be stale.
     pub fn eventual(self) -> Self {
         self.consistency(Consistency::Eventual)
     }
@@ -78,7 +80,7 @@ impl Scan {
         self
     }
 
-    /// Sets the longest time that the read takes.
+    /// Sets the timeout of the read.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self

@@ -5,10 +5,10 @@ use convoke_core::BoxFuture;
 use super::{Kv, Write, Written, machine::KvAnswer};
 use crate::{Error, ErrorKind};
 
-/// A write under a condition, made when it is awaited.
+/// A conditional write, which runs when you await it.
 ///
 /// # Errors
-/// As for [`Put`](super::Put). A condition that does not hold is no error: it is [`Swap::Conflict`].
+/// The same as [`Put`](super::Put). A failed condition is not an error. It returns [`Swap::Conflict`].
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is awaited"]
 pub struct CompareAndSwap {
@@ -17,21 +17,21 @@ pub struct CompareAndSwap {
     timeout: Duration,
 }
 
-/// The result of a write under a condition.
+/// The result of a conditional write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use = "it may not have been made"]
 pub enum Swap {
-    /// The write was made.
+    /// The write was applied.
     Done(Written),
-    /// The condition did not hold, and nothing was changed.
+    /// The condition failed, and nothing was changed.
     Conflict {
-        /// The version of what is there.
+        /// The key's current version, if it exists.
         current: Option<u64>,
     },
 }
 
 impl Swap {
-    /// Returns `true` if the write was made.
+    /// Returns `true` if the write was applied.
     #[must_use]
     pub fn is_done(self) -> bool {
         matches!(self, Self::Done(_))
@@ -43,19 +43,19 @@ impl CompareAndSwap {
         Self { kv: kv.clone(), write, timeout: kv.default_timeout() }
     }
 
-    /// Ends the value after so long, by the time of the log.
+    /// Expires the value after this time, measured by the log's clock. By default a value never expires.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.write = self.write.ttl(ttl);
         self
     }
 
-    /// Refuses it when a newer fence was seen under this name, in the same step.
+    /// Atomically rejects the write if a newer fencing token has been used with this name.
     pub fn fence(mut self, name: &str, fence: u64) -> Self {
         self.write = self.write.fenced(name, fence);
         self
     }
 
-    /// Sets the longest time that the write takes.
+    /// Sets the timeout of the write.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self

@@ -6,22 +6,22 @@ use bytes::Bytes;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Value {
-    /// The bytes, or the [first of them](crate::kv::Scan::value_bytes_max).
+    /// The value, or its [first bytes](crate::kv::Scan::value_bytes_max) in a truncating scan.
     pub bytes: Bytes,
     /// The length of the value in bytes.
     pub size: usize,
-    /// The place of its last write in the log. Grows with every write, of any key.
+    /// The log index of the value's last write. Versions increase across all keys.
     pub version: u64,
-    /// The part of its lifetime that was left when it was read, or written.
+    /// The remaining TTL at the time of the read or write.
     pub remaining: Option<Duration>,
 }
 
-/// A part of a scan, as it was at one place of the log.
+/// One page of a scan, as of a single log index.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Page {
-    /// Keys in their order, with what stands under them.
+    /// The keys and their values, in key order.
     pub entries: Vec<(Bytes, Value)>,
-    /// The place at which the next page begins, for [`Scan::after`](crate::kv::Scan::after). `None` at the end.
+    /// The cursor to pass to [`Scan::after`](crate::kv::Scan::after), or `None` on the last page.
     pub next: Option<Bytes>,
 }

@@ -16,10 +16,10 @@ use crate::state::Shared;
 /// Changes that are read at once. What a watch holds is never more.
 const BATCH_MAX: usize = 256;
 
-/// Every change of the keys with a prefix, in the order of the log.
+/// A subscription to changes of the keys with a prefix, in log order.
 ///
-/// The node keeps its latest changes for all who watch ([`CHANGES_MAX`](super::CHANGES_MAX)). Who is slower than that
-/// is told [`Lagged`] and goes on with what is still there.
+/// The node retains its latest changes for all watchers, up to [`CHANGES_MAX`](super::CHANGES_MAX). A watcher
+/// that falls further behind receives [`Lagged`], and continues from the oldest retained change.
 pub struct Watch {
     state: Shared,
     applied: watch::Receiver<u64>,
@@ -33,22 +33,22 @@ pub struct Watch {
     lagged: Option<Lagged>,
 }
 
-/// Changes are missing: the watch was slower than the node could wait for.
+/// The error returned when a watcher fell behind and missed changes.
 ///
-/// To know the current state, begin anew with [`StartWatch::with_state`].
+/// To get the current state, start a new watch with [`StartWatch::with_state`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lagged {
-    /// Every change up to here in the log was told.
+    /// All changes up to this log index were delivered.
     pub after: u64,
-    /// Every change behind this place in the log will be told. Of those between, some are missing.
+    /// All changes after this log index will be delivered. Some changes between the two indexes were missed.
     pub until: u64,
 }
 
 impl Watch {
-    /// The next change. `None` when the node has stopped. Nothing is lost when the future is dropped.
+    /// Waits for the next change, or returns `None` if the node has stopped. This method is cancel safe.
     ///
     /// # Errors
-    /// [`Lagged`], once for each time it lags; then it goes on.
+    /// Returns [`Lagged`] once each time the watcher falls behind. You can then continue.
     pub async fn next(&mut self) -> Option<Result<Change, Lagged>> {
         loop {
             if let Some(change) = self.remaining.as_mut().and_then(Iterator::next) {
@@ -69,7 +69,7 @@ impl Watch {
         }
     }
 
-    /// The watch as a stream.
+    /// Converts the watch into a stream.
     pub fn stream(self) -> impl Stream<Item = Result<Change, Lagged>> + Send + Unpin {
         Box::pin(stream::unfold(self, async |mut watch| watch.next().await.map(|item| (item, watch))))
     }

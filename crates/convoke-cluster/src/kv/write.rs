@@ -4,17 +4,17 @@ use bytes::Bytes;
 
 use super::machine::{KvCommand, KvCondition};
 
-/// A change of one key, not yet sent anywhere. For [`Guard::fenced_write`](crate::locks::Guard::fenced_write).
+/// A description of a write to one key, for [`Guard::fenced_write`](crate::locks::Guard::fenced_write).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use = "it does nothing until it is written"]
 pub struct Write {
     command: KvCommand,
 }
 
-/// The condition under which a write is made.
+/// The condition of a conditional write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expected {
-    /// Nothing is there.
+    /// The key does not exist.
     Absent,
     /// The key has this version.
     Version(u64),
@@ -35,7 +35,7 @@ impl Write {
         Self { command: KvCommand::Delete { key, when: KvCondition::Always, fence: None } }
     }
 
-    /// Ends the value after so long, by the time of the log. Says nothing about a deletion.
+    /// Expires the value after this time, measured by the log's clock. It has no effect on a deletion.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         if let KvCommand::Put { ttl_ms, .. } = &mut self.command {
             *ttl_ms = Some(u64::try_from(ttl.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX));

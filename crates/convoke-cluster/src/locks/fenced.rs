@@ -1,23 +1,22 @@
-/// A store that remembers the newest fence it has seen under each lock's name, and refuses what comes with an older
-/// one.
+/// A store that remembers the newest fencing token for each lock name, and rejects writes with an older one.
 ///
-/// The comparison and the write are one step of the store: a condition of an `UPDATE`, a script, one command. Compared
-/// before the write, a fence protects nothing.
+/// The comparison and the write must be one atomic operation, such as a conditional `UPDATE` or a script. A
+/// separate check before the write gives no protection.
 ///
-/// [`Kv`](crate::kv::Kv) is one.
+/// [`Kv`](crate::kv::Kv) implements this trait.
 #[diagnostic::on_unimplemented(message = "`{Self}` does not compare fences: implement `FencedStore` for it")]
 pub trait FencedStore: Sync {
-    /// The write that is made.
+    /// A description of a write.
     type Write: Send;
-    /// The store's answer to the write.
+    /// The result of a write.
     type Written;
-    /// Why it was not written. Includes that the lock is no longer held.
+    /// The error type. It must also be able to represent a lost lock.
     type Error: From<crate::Error>;
 
-    /// Writes, unless a newer fence was seen under this lock's name.
+    /// Applies the write, unless a newer fencing token has been used with this lock name.
     ///
     /// # Errors
-    /// What the store says; and its way to say that a newer fence was seen.
+    /// Returns the store's error, including its error for a stale token.
     fn write_fenced(
         &self,
         lock: &str,

@@ -7,9 +7,9 @@ use tokio::{task::AbortHandle, time::Instant};
 use super::{FencedStore, attempt::LockAttempt};
 use crate::Error;
 
-/// A lock that is held, until this is dropped or its lease ends.
+/// A held lock. The lock is released when the guard is dropped or its lease expires.
 ///
-/// The lease is renewed in the background. When that fails for as long as the lease lasts, the lock is
+/// The lease is renewed in the background. If renewal fails for the whole duration of the lease, the lock is
 /// [`lost`](Self::lost).
 #[derive(Debug)]
 #[must_use = "the lock is given back when this is dropped"]
@@ -25,8 +25,11 @@ impl Guard {
         Self { hold, renewal }
     }
 
-    /// Larger than that of every holder before, and smaller than that of every holder after. Give it to stores that
-    /// compare it: they can refuse what comes too late.
+    /// Returns the fencing token, which is greater than that of every earlier holder and less than that of
+    /// every later one.
+    ///
+    /// Pass it to a store that rejects writes with an older token.
+    #[doc(alias = "fencing token")]
     #[must_use]
     pub fn fence(&self) -> u64 {
         self.hold.fence()
@@ -38,26 +41,26 @@ impl Guard {
         self.hold.name()
     }
 
-    /// Returns `true` if the lock is still held, by this process's own clock: it counts from when the last renewal was
-    /// sent. Asks nobody.
+    /// Returns `true` if the lease is still valid by this process's clock, counted from when the last renewal
+    /// was sent. It makes no network call.
     ///
-    /// Once it is not valid it never is again. A process that is stopped right after asking is protected by nothing
-    /// but the [`fence`](Self::fence).
+    /// An invalid guard never becomes valid again. If the process is paused right after this check, only the
+    /// [`fence`](Self::fence) protects it.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         self.hold.is_valid()
     }
 
-    /// Ends when the lock is no longer held, for whatever reason: its lease ended, or it was given back.
+    /// Completes when the lock is no longer held, because its lease expired or it was released.
     pub fn lost(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
         self.hold.lost()
     }
 
-    /// Writes to a store that compares fences.
+    /// Writes to a store that checks fencing tokens.
     ///
     /// # Errors
-    /// [`ErrorKind::Lost`](crate::ErrorKind::Lost), without asking the store, when the lock is no longer held; and
-    /// what the store says.
+    /// Returns [`ErrorKind::Lost`](crate::ErrorKind::Lost) without contacting the store if the lock is no
+    /// longer held. Otherwise it returns the store's error.
     pub async fn fenced_write<S: FencedStore>(
         &self,
         store: &S,
@@ -69,10 +72,10 @@ impl Guard {
         store.write_fenced(self.name(), self.fence(), write).await
     }
 
-    /// Gives it back, and waits until it is. Dropping the guard does the same in the background.
+    /// Releases the lock and waits for confirmation. Dropping the guard releases it in the background.
     ///
     /// # Errors
-    /// What the cluster says. The lock is not renewed any more in any case, and its lease ends by itself.
+    /// Returns the cluster's error. Renewal stops in any case, so the lease then expires by itself.
     pub async fn release(self) -> Result<(), Error> {
         self.renewal.abort();
         self.hold.release().await

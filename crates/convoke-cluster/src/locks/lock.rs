@@ -11,7 +11,7 @@ use super::{
 };
 use crate::Error;
 
-/// A lock of the cluster, by its name. Holding it begins with [`acquire`](Self::acquire).
+/// A named distributed lock. Call [`acquire`](Self::acquire) to take it.
 ///
 /// ```no_run
 /// # async fn example(lock: convoke_cluster::locks::Lock) -> Result<(), convoke_cluster::Error> {
@@ -19,13 +19,14 @@ use crate::Error;
 ///
 /// let guard = lock.ttl(Duration::from_secs(10)).acquire(Duration::from_secs(30)).await?;
 /// tokio::select! {
-///     () = guard.lost() => return Ok(()), // somebody else may hold it now
+///     () = guard.lost() => return Ok(()), // another node may hold the lock now
 ///     () = the_nightly_job(guard.fence()) => {}
 /// }
 /// guard.release().await
 /// # }
 /// # async fn the_nightly_job(_: u64) {}
 /// ```
+#[doc(alias = "distributed lock", alias = "mutex")]
 #[derive(Debug, Clone)]
 #[must_use = "it is held when it was acquired"]
 pub struct Lock {
@@ -39,28 +40,31 @@ impl Lock {
         Self { locks, name, ttl: TTL }
     }
 
-    /// Sets the time for which the lock stays held when its holder dies: from [`TTL_MIN`] to [`TTL_MAX`]. The holder
-    /// renews it at a third of that. Default: [`TTL`].
+    /// Sets how long the lock stays held if its holder dies, from [`TTL_MIN`] to [`TTL_MAX`]. The holder
+    /// renews it after a third of this time. Default: [`TTL`].
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self
     }
 
-    /// Holds the lock, after those who asked before.
+    /// Waits for the lock. Waiters acquire it in order of arrival.
     ///
     /// # Errors
-    /// [`ErrorKind::Held`](crate::ErrorKind::Held) when others held it until the timeout, `Refused` for a name or a
-    /// lease beyond the limits, `Overloaded` for a full queue; and what the cluster says when it has no leader. None
-    /// of them leaves the lock with us for longer than its lease.
+    /// - [`ErrorKind::Held`](crate::ErrorKind::Held) if other owners held the lock until the timeout.
+    /// - `Refused` if the name or the lease is outside the limits.
+    /// - `Overloaded` if the wait queue is full.
+    /// - The cluster's error if there is no leader.
+    ///
+    /// After any error, this call holds the lock for no longer than one lease.
     pub async fn acquire(&self, timeout: Duration) -> Result<Guard, Error> {
         self.check()?;
         self.attempt().acquire(Instant::now() + timeout).await
     }
 
-    /// Holds the lock when nobody else does. `None`, at once, when somebody does.
+    /// Acquires the lock if it is free, and otherwise returns `None` without waiting for it.
     ///
     /// # Errors
-    /// As for [`acquire`](Self::acquire). Waits for the cluster, not for the lock, at most [`TIMEOUT`].
+    /// The same as [`acquire`](Self::acquire). It waits at most [`TIMEOUT`] for the cluster to respond.
     pub async fn try_acquire(&self) -> Result<Option<Guard>, Error> {
         self.check()?;
         self.attempt().try_acquire(Instant::now() + TIMEOUT).await

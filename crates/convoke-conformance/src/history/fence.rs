@@ -1,10 +1,10 @@
 use super::Model;
 
-/// A resource that refuses what comes behind a newer token: what a lock's holder writes to.
+/// A model of a resource that rejects writes with a stale fencing token.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Fence;
 
-/// A write under a token. Answered with whether it was accepted.
+/// A write with a fencing token. Its result is whether it was accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct FencedWrite(
     /// The token.

@@ -2,37 +2,37 @@ use std::fmt;
 
 use super::Model;
 
-/// A lock that one client holds at a time, each time under a greater token.
+/// A model of a lock that has one holder at a time, and a greater token for each holder.
 ///
-/// A lease that may run out is a call of its own: an [`LockCall::Expire`] without an answer, called at the earliest
-/// moment it could have run out ([`Recorder::may`](super::Recorder::may)). A harness that knows no such moment never
-/// calls it, and the lock is then held until it is released.
+/// To model a lease that may expire, record a [`LockCall::Expire`] with
+/// [`Recorder::may`](super::Recorder::may) at the earliest time it could expire. If you record none, the lock
+/// is held until it is released.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Lock;
 
 /// A call of a [`Lock`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub enum LockCall {
-    /// Give it to me, if it is free.
+    /// Acquires the lock if it is free.
     Acquire,
-    /// Is it still mine? Then keep it for me.
+    /// Renews the lock if this token still holds it.
     Renew(u64),
-    /// I am done.
+    /// Releases the lock.
     Release(u64),
-    /// The lease of this token ran out.
+    /// Expires this token's lease.
     Expire(u64),
 }
 
-/// An answer of a [`Lock`].
+/// The result of a call to a [`Lock`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub enum LockAnswer {
-    /// Yours, under this token.
+    /// The lock was granted with this token.
     Granted(u64),
-    /// Somebody else's.
+    /// Another client holds the lock.
     Busy,
-    /// Renewed, released or run out.
+    /// The lock was renewed, released or expired.
     Done,
-    /// No longer yours.
+    /// The token no longer holds the lock.
     Lost,
 }
 

@@ -2,9 +2,9 @@ use convoke_core::backend::sync::Mutex;
 
 use super::Operation;
 
-/// Writes down what clients ask and are told, in the order it happens in this process.
+/// Records clients' calls and results in the order in which they happen in this process.
 ///
-/// Write a call down before it is sent, and its answer after it has arrived.
+/// Record a call before you send it, and its result after it arrives.
 #[derive(Debug)]
 pub struct Recorder<C, A> {
     log: Mutex<OperationLog<C, A>>,
@@ -17,7 +17,7 @@ struct OperationLog<C, A> {
     operations: Vec<Option<Operation<C, A>>>,
 }
 
-/// A call that is under way. Dropped without an answer, its outcome stays unknown.
+/// An in-flight call. If you drop it without a result, its outcome is unknown.
 #[derive(Debug)]
 #[must_use = "a call without an answer is one that may have been done"]
 pub struct Pending<'a, C, A> {
@@ -32,13 +32,13 @@ impl<C, A> Default for Recorder<C, A> {
 }
 
 impl<C, A> Recorder<C, A> {
-    /// Nothing was asked yet.
+    /// Creates an empty recorder.
     #[must_use]
     pub fn new() -> Self {
         Self { log: Mutex::new(OperationLog { events: 0, operations: Vec::new() }) }
     }
 
-    /// A client asks now.
+    /// Records the start of a call.
     pub fn call(&self, client: u64, key: impl Into<String>, call: C) -> Pending<'_, C, A> {
         let place = self.with(|log| {
             log.events += 1;
@@ -49,12 +49,12 @@ impl<C, A> Recorder<C, A> {
         Pending { recorder: self, place }
     }
 
-    /// From now on this may happen, or never.
+    /// Records an operation that may take effect at any later time, or never.
     pub fn may(&self, client: u64, key: impl Into<String>, call: C) {
         drop(self.call(client, key, call));
     }
 
-    /// This moment, to place an operation by hand.
+    /// Returns the current logical time, for constructing an operation manually.
     pub fn moment(&self) -> u64 {
         self.with(|log| {
             log.events += 1;
@@ -62,7 +62,7 @@ impl<C, A> Recorder<C, A> {
         })
     }
 
-    /// The number of calls, without those that were refused.
+    /// Returns the number of calls, excluding rejected ones.
     #[must_use]
     pub fn len(&self) -> usize {
         self.with(|log| log.operations.iter().flatten().count())
@@ -74,7 +74,7 @@ impl<C, A> Recorder<C, A> {
         self.len() == 0
     }
 
-    /// The operations that were written down so far.
+    /// Returns the operations recorded so far.
     #[must_use]
     pub fn operations(&self) -> Vec<Operation<C, A>>
     where
@@ -90,7 +90,7 @@ impl<C, A> Recorder<C, A> {
 }
 
 impl<C, A> Pending<'_, C, A> {
-    /// Notes the answer to the call.
+    /// Records the call's result.
     pub fn returned(self, answer: A) {
         self.recorder.with(|log| {
             log.events += 1;
@@ -100,7 +100,7 @@ impl<C, A> Pending<'_, C, A> {
         });
     }
 
-    /// Notes that the call was refused: certainly not done, now or later. As if it had never been asked.
+    /// Records that the call definitely had no effect, which removes it from the history.
     pub fn refused(self) {
         self.recorder.with(|log| log.operations[self.place] = None);
     }

@@ -9,29 +9,29 @@ pub struct Register;
 /// A call of a [`Register`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RegisterCall {
-    /// What does it hold?
+    /// Reads the value.
     Read,
-    /// Hold this.
+    /// Writes a value.
     Write(u64),
-    /// Hold nothing.
+    /// Clears the value.
     Delete,
-    /// Hold `to` if it is `from` that is held.
+    /// Writes `to` if the current value is `from`.
     Swap {
-        /// What must be held.
+        /// The expected value.
         from: Option<u64>,
-        /// What is held then.
+        /// The new value.
         to: u64,
     },
 }
 
-/// An answer of a [`Register`].
+/// The result of a call to a [`Register`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RegisterAnswer {
-    /// This is held.
+    /// The value that was read.
     Value(Option<u64>),
     /// Written, deleted or swapped.
     Done,
-    /// Not swapped: something else was held.
+    /// The swap failed, because the current value was different.
     Differs,
 }
 

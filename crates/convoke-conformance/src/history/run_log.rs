@@ -22,7 +22,7 @@ enum RunEvent {
     Fenced { term: u64 },
 }
 
-/// Where a node writes what it runs for the leader: a file that processes share, and the clock of their machine.
+/// A log of leader-only work, shared by the processes of one machine through a file and the system clock.
 #[derive(Debug, Clone)]
 pub struct RunLog {
     node: String,
@@ -30,10 +30,10 @@ pub struct RunLog {
 }
 
 impl RunLog {
-    /// The file of this path, for this node.
+    /// Opens the log file for this node.
     ///
     /// # Panics
-    /// When the file cannot be written.
+    /// Panics if the file cannot be written.
     #[must_use]
     pub fn open(node: impl Into<String>, path: &Path) -> Self {
         let file = OpenOptions::new().append(true).create(true).open(path).expect("the file can be written");
@@ -46,23 +46,23 @@ impl RunLog {
         clock_gettime(ClockId::Monotonic).try_into().expect("it began at zero")
     }
 
-    /// A run begins under this term.
+    /// Records that leader-only work started in this term.
     pub fn begin(&self, term: u64) -> LoggedRun {
         self.say(&RunEvent::Began { node: self.node.clone(), term, at: Self::now() });
         LoggedRun { log: self.clone(), term }
     }
 
-    /// What ran on the node ran no more from this time on: its process was killed, or stopped.
+    /// Records that the node's work stopped at this time, because its process was killed or paused.
     pub fn halted(&self, at: Duration) {
         self.say(&RunEvent::Halted { node: self.node.clone(), at });
     }
 
-    /// A write with this term as its fence was accepted, as this version.
+    /// Records that a write with this term as its fencing token was accepted as this version.
     pub fn wrote(&self, term: u64, version: u64) {
         self.say(&RunEvent::Wrote { term, version });
     }
 
-    /// A write with this term as its fence was refused.
+    /// Records that a write with this term as its fencing token was rejected.
     pub fn fenced(&self, term: u64) {
         self.say(&RunEvent::Fenced { term });
     }
@@ -74,7 +74,8 @@ impl RunLog {
     }
 }
 
-/// A run under way. It ends when this is dropped: keep it in the body, so that a cancelled body ends it.
+/// A guard that records the end of a run when it is dropped. Keep it inside the task, so that cancellation
+/// also ends the run.
 #[derive(Debug)]
 #[must_use = "dropped, the run has ended"]
 pub struct LoggedRun {
@@ -89,15 +90,15 @@ impl Drop for LoggedRun {
     }
 }
 
-/// What all nodes wrote into a [`RunLog`] so far.
+/// The entries that all nodes have written to a [`RunLog`] so far.
 #[derive(Debug)]
 pub struct RunHistory(Vec<RunEvent>);
 
 impl RunHistory {
-    /// Reads the file, which may not be there yet.
+    /// Reads the file, which may not exist yet.
     ///
     /// # Panics
-    /// When the file has other lines.
+    /// Panics if the file contains malformed lines.
     #[must_use]
     pub fn read(path: &Path) -> Self {
         let text = std::fs::read_to_string(path).unwrap_or_default();
@@ -128,7 +129,7 @@ impl RunHistory {
         self.0.iter().any(|event| matches!(event, RunEvent::Wrote { term, .. } if *term >= from))
     }
 
-    /// Returns `true` if a write of this term was refused.
+    /// Returns `true` if a write from this term was rejected.
     #[must_use]
     pub fn is_fenced(&self, of: u64) -> bool {
         self.0.iter().any(|event| matches!(event, RunEvent::Fenced { term } if *term == of))
@@ -155,10 +156,11 @@ impl RunHistory {
         runs.into_iter().collect()
     }
 
-    /// Checks that no write was accepted behind one of a newer term. How many were accepted, and how many refused.
+    /// Asserts that no write was accepted after a write from a newer term. Returns the numbers of accepted
+    /// and rejected writes.
     ///
     /// # Panics
-    /// With the first write that was.
+    /// Panics with the first stale write that was accepted.
     #[track_caller]
     pub fn assert_fenced(&self) -> (usize, usize) {
         let mut writes: Vec<(u64, u64)> = Vec::new();

@@ -3,8 +3,7 @@ use std::fmt;
 use convoke_core::backend::sync::Mutex;
 use tokio::time::Instant;
 
-/// The runs that may be under way on one node at a time: when each began and ended, by one monotonic clock, and under
-/// which term.
+/// A record of leader-only runs, with the term and the monotonic start and end times of each.
 #[derive(Debug, Default)]
 pub struct Terms {
     runs: Mutex<Vec<Run>>,
@@ -15,15 +14,15 @@ pub struct Terms {
 pub struct Run {
     /// The node of the run.
     pub node: String,
-    /// Under which term, or other fence.
+    /// The run's term or other fencing token.
     pub term: u64,
-    /// From when.
+    /// The start time.
     pub began: Instant,
-    /// Until when; `None` while it runs.
+    /// The end time, or `None` if the run is still in progress.
     pub ended: Option<Instant>,
 }
 
-/// Two runs that must not both be.
+/// Two runs that violate mutual exclusion or term order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Overlap {
     /// The one that began first.
@@ -33,7 +32,8 @@ pub struct Overlap {
     why: &'static str,
 }
 
-/// A run under way. It ends when this is dropped: keep it in the body, so that a cancelled body ends it.
+/// A guard that records the end of a run when it is dropped. Keep it inside the task, so that cancellation
+/// also ends the run.
 #[derive(Debug)]
 #[must_use = "dropped, the run has ended"]
 pub struct Running<'a> {
@@ -42,13 +42,13 @@ pub struct Running<'a> {
 }
 
 impl Terms {
-    /// None ran yet.
+    /// Creates an empty record.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A body begins on this node.
+    /// Records the start of a run on this node.
     pub fn begin(&self, node: impl Into<String>, term: u64) -> Running<'_> {
         let run = Run { node: node.into(), term, began: Instant::now(), ended: None };
         let mut runs = self.runs.lock(); // each change is one push
@@ -68,10 +68,11 @@ impl Terms {
         self.runs().windows(2).filter(|pair| pair[0].term != pair[1].term).count()
     }
 
-    /// Checks that one run at most was under way at any time, and that the terms grew from node to node.
+    /// Checks that at most one run was in progress at any time, and that the term increased with each change
+    /// of node.
     ///
     /// # Errors
-    /// The first two runs of which this does not hold.
+    /// Returns the first two runs that violate this.
     pub fn check(&self) -> Result<(), Box<Overlap>> {
         check(&self.runs())
     }

@@ -1,4 +1,4 @@
-//! What is recorded together.
+//! Tests of atomic commits.
 
 use std::time::Duration;
 

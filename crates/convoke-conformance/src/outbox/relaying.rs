@@ -1,4 +1,4 @@
-//! Who publishes what was recorded.
+//! Tests of relaying.
 
 use convoke_core::backend::outbox::{RelayOwner, RowResult, SlotLease};
 use convoke_testing::eventually;

@@ -1,6 +1,7 @@
-//! Leases and fences.
+//! Tests of leases and fencing tokens.
 //!
-//! Time is the store's: a test waits for a lease of another key, claimed no earlier, to run out.
+//! Leases use the store's clock. To wait for one to expire, a test waits for the lease of another key that
+//! was claimed no earlier.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Waiting for somebody else's outcome.
+//! Tests of waiting for another attempt's outcome.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What travels with a message.
+//! Tests of message metadata.
 
 use std::time::Duration;
 

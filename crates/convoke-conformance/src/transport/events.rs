@@ -1,4 +1,4 @@
-//! Who gets each event, and in which order.
+//! Tests of event delivery and ordering.
 
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
-/// Holds whoever wants to pass until it is opened, or for each one that is let through.
+/// Blocks tasks until it is opened, or lets a given number of them pass.
 #[derive(Debug, Clone)]
 pub struct Gate(Arc<Semaphore>);
 
@@ -13,12 +13,12 @@ impl Gate {
         Self(Arc::new(Semaphore::new(0)))
     }
 
-    /// Lets so many pass, now or later.
+    /// Lets `count` more tasks pass, now or later.
     pub fn let_through(&self, count: usize) {
         self.0.add_permits(count);
     }
 
-    /// Lets everybody pass from now on.
+    /// Lets all tasks pass from now on.
     pub fn open(&self) {
         self.0.close();
     }

@@ -1,4 +1,4 @@
-//! Nodes that leave, and nodes that are gone.
+//! Tests of nodes that shut down or die.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

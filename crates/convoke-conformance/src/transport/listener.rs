@@ -16,7 +16,7 @@ use super::{Gate, text};
 
 type Settle = dyn Fn(Incoming) -> BoxFuture<'static, Settled> + Send + Sync;
 
-/// Settles events as a test says, and keeps what it got.
+/// A test consumer that records events and settles them as configured.
 pub struct Listener {
     settle: Box<Settle>,
     seen: Mutex<Vec<Incoming>>,
@@ -27,13 +27,13 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Is done with each event at once.
+    /// Creates a listener that acknowledges each event immediately.
     #[must_use]
     pub fn done() -> Arc<Self> {
         Self::settling(|_| Box::pin(async { Settled::Done }))
     }
 
-    /// Is done with an event when the gate lets it.
+    /// Creates a listener that acknowledges each event once it passes the gate.
     #[must_use]
     pub fn behind(gate: &Gate) -> Arc<Self> {
         let gate = gate.clone();
@@ -46,13 +46,13 @@ impl Listener {
         })
     }
 
-    /// Never settles.
+    /// Creates a listener that never settles an event.
     #[must_use]
     pub fn stuck() -> Arc<Self> {
         Self::settling(|_| Box::pin(std::future::pending()))
     }
 
-    /// Settles as the function says.
+    /// Creates a listener that settles events with this function.
     #[must_use]
     pub fn settling(
         settle: impl Fn(Incoming) -> BoxFuture<'static, Settled> + Send + Sync + 'static,
@@ -67,37 +67,37 @@ impl Listener {
         })
     }
 
-    /// What it got, in order.
+    /// Returns the received events, in order.
     #[must_use]
     pub fn seen(&self) -> Vec<Incoming> {
         self.seen.lock().clone()
     }
 
-    /// The contents of what it got, in order.
+    /// Returns the received payloads as strings, in order.
     #[must_use]
     pub fn texts(&self) -> Vec<String> {
         self.seen().iter().map(|incoming| text(&incoming.payload)).collect()
     }
 
-    /// When the oldest event was published, if it was told that older ones are gone.
+    /// Returns the time of the oldest event, if the transport reported that older ones were discarded.
     #[must_use]
     pub fn begins_at(&self) -> Option<SystemTime> {
         *self.begins_at.lock()
     }
 
-    /// The number of times that it was told that it is caught up.
+    /// Returns how often the transport reported that the listener had caught up.
     #[must_use]
     pub fn caught_up_count(&self) -> usize {
         self.caught_up.load(Ordering::SeqCst)
     }
 
-    /// The most events it ever had and had not settled.
+    /// Returns the highest number of events that were in flight at once.
     #[must_use]
     pub fn in_flight_peak(&self) -> usize {
         self.in_flight_peak.load(Ordering::SeqCst)
     }
 
-    /// Waits until it got so many.
+    /// Waits until `count` messages have been received.
     pub async fn has_seen(&self, count: usize) {
         eventually("the events arrived", || async {
             let seen = self.texts();
@@ -106,7 +106,7 @@ impl Listener {
         .await;
     }
 
-    /// Waits until it got this one.
+    /// Waits until an event with this payload has been received.
     pub async fn has_seen_text(&self, wanted: &str) {
         eventually("the event arrived", || async {
             let seen = self.texts();

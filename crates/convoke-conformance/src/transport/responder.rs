@@ -15,7 +15,7 @@ use super::{Gate, reply, text};
 
 type Answer = dyn Fn(Incoming) -> BoxFuture<'static, Response> + Send + Sync;
 
-/// Answers requests as a test says, and keeps what it got.
+/// A test handler that records requests and responds as configured.
 pub struct Responder {
     answer: Box<Answer>,
     seen: Mutex<Vec<Incoming>>,
@@ -23,13 +23,13 @@ pub struct Responder {
 }
 
 impl Responder {
-    /// Answers with what it got.
+    /// Creates a responder that echoes each request.
     #[must_use]
     pub fn echo() -> Arc<Self> {
         Self::answering(|incoming| Box::pin(async { reply(incoming.payload) }))
     }
 
-    /// Answers with what it got, when the gate lets it.
+    /// Creates a responder that echoes each request once it passes the gate.
     #[must_use]
     pub fn behind(gate: &Gate) -> Arc<Self> {
         let gate = gate.clone();
@@ -42,13 +42,13 @@ impl Responder {
         })
     }
 
-    /// Never answers.
+    /// Creates a responder that never responds.
     #[must_use]
     pub fn silent() -> Arc<Self> {
         Self::answering(|_| Box::pin(std::future::pending()))
     }
 
-    /// Answers as the function says.
+    /// Creates a responder that responds with this function.
     #[must_use]
     pub fn answering(
         answer: impl Fn(Incoming) -> BoxFuture<'static, Response> + Send + Sync + 'static,
@@ -56,13 +56,13 @@ impl Responder {
         Arc::new(Self { answer: Box::new(answer), seen: Mutex::default(), finished: Arc::default() })
     }
 
-    /// What it got, in order.
+    /// Returns the received requests, in order.
     #[must_use]
     pub fn seen(&self) -> Vec<Incoming> {
         self.seen.lock().clone()
     }
 
-    /// The contents of what it got, in order.
+    /// Returns the received payloads as strings, in order.
     #[must_use]
     pub fn texts(&self) -> Vec<String> {
         self.seen().iter().map(|incoming| text(&incoming.payload)).collect()
@@ -74,7 +74,7 @@ impl Responder {
         self.finished.load(Ordering::SeqCst)
     }
 
-    /// Waits until it got so many.
+    /// Waits until `count` messages have been received.
     pub async fn has_seen(&self, count: usize) {
         eventually("the requests arrived", || async {
             let seen = self.texts();

@@ -1,4 +1,4 @@
-//! What happens to an event after it was handed over.
+//! Tests of acknowledgement and redelivery.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -20,14 +20,14 @@ use crate::{
     stores_of_one_node,
 };
 
-/// Why an app cannot be built: everything that is wrong, at once.
+/// The wiring errors that prevent an app from being built.
 pub struct BuildError {
     app: String,
     problems: Vec<String>,
 }
 
 impl BuildError {
-    /// Each problem, with its places.
+    /// Returns each problem, with its source locations.
     pub fn problems(&self) -> &[String] {
         &self.problems
     }

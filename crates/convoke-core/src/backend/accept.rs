@@ -1,4 +1,4 @@
-//! Accepting connections, whatever the protocol.
+//! A protocol-independent accept loop.
 use std::{io, time::Duration};
 
 use tokio::time::sleep;
@@ -11,10 +11,10 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from
 /// The pause after a connection was closed because the process may open no more files.
 const FILE_FREE_WITHIN: Duration = Duration::from_millis(1);
 
-/// Accepts one connection, however often it takes, without ever spinning.
+/// Accepts one connection, retrying after errors without spinning.
 ///
-/// A peer that left before it was accepted is nothing to us. When the process may open no more files, `close_one` makes
-/// room. Anything else would fail again at once, so it is logged and followed by a pause.
+/// A peer that disconnects before it is accepted is ignored. If the process is out of file descriptors,
+/// `close_one` is called to free one. Other errors are logged and followed by a delay.
 pub async fn accept<T, F, A>(mut accept_once: A, close_one: impl Fn() -> bool) -> T
 where
     A: FnMut() -> F,

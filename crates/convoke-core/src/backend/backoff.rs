@@ -1,10 +1,10 @@
-//! Pauses between attempts.
+//! Exponential backoff.
 use std::{
     hash::{BuildHasher, RandomState},
     time::Duration,
 };
 
-/// Pauses that double from the first to the longest while something fails.
+/// Exponential backoff: a delay that doubles after each failure, up to a maximum.
 ///
 /// ```
 /// # use std::time::Duration;
@@ -22,34 +22,36 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Pauses from the first to the longest.
+    /// Creates a backoff that grows from `first` to `longest`.
     pub const fn new(first: Duration, longest: Duration) -> Self {
         Self { first, longest, failures: 0 }
     }
 
-    /// The whole pause after so many failures in a row.
+    /// Returns the delay after this many consecutive failures, without jitter.
     pub fn after(&self, failures: u32) -> Duration {
         self.first.saturating_mul(1 << failures.saturating_sub(1).min(16)).min(self.longest)
     }
 
-    /// Counts a failure and answers the pause after it, [`shortened`] at random.
+    /// Counts a failure and returns the next delay, with jitter applied by [`shortened`].
     pub fn next_pause(&mut self) -> Duration {
         self.failures = self.failures.saturating_add(1);
         shortened(self.after(self.failures))
     }
 
-    /// Returns `true` if the next pause is the longest.
+    /// Returns `true` if the next delay is the maximum.
     pub fn is_longest(&self) -> bool {
         self.after(self.failures.saturating_add(1)) == self.longest
     }
 
-    /// Begins with the first pause again: something succeeded.
+    /// Restarts from the first delay. Call it after a success.
     pub fn reset(&mut self) {
         self.failures = 0;
     }
 }
 
-/// A duration between half of this one and all of it, by chance, so that many who wait do not come back as one.
+/// Returns a random duration between half of `duration` and all of it, so that many clients do not retry
+/// together.
+#[doc(alias = "jitter")]
 pub fn shortened(duration: Duration) -> Duration {
     let random = RandomState::new().hash_one(0_u8); // keyed anew each time
     let part = u32::try_from(random % 1024).expect("less than 1024");

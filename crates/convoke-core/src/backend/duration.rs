@@ -16,10 +16,11 @@ use std::{fmt, time::Duration};
 
 use serde::{Deserializer, de};
 
-/// Reads one. For `#[serde(with = "convoke_core::backend::duration")]` on types that are only read.
+/// Deserializes a duration, for use with `#[serde(with = "convoke_core::backend::duration")]`. There is no
+/// serializer.
 ///
 /// # Errors
-/// What was found instead, and what a duration looks like.
+/// The error describes the value that was found and the expected format.
 pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
     deserializer.deserialize_any(Visitor)
 }
@@ -44,7 +45,7 @@ impl de::Visitor<'_> for Visitor {
     }
 }
 
-/// Reads one from a command line, say. `None`: it is none.
+/// Parses a duration, for example from a command line. Returns `None` if the string is not a duration.
 pub fn parse(text: &str) -> Option<Duration> {
     let text = text.trim();
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());

@@ -1,23 +1,24 @@
-//! A mutex without poison.
+//! A mutex that ignores poisoning.
 use std::sync::{MutexGuard, PoisonError};
 
-/// A mutex that can always be locked. What it guards is changed in single steps, so a panic of one holder leaves it whole,
-/// and the others go on.
+/// A mutex that ignores poisoning.
+///
+/// Use it only for data that is changed in single steps, so that a panic cannot leave the data inconsistent.
 #[derive(Debug, Default)]
 pub struct Mutex<T>(std::sync::Mutex<T>);
 
 impl<T> Mutex<T> {
-    /// A mutex around a value.
+    /// Creates a mutex that holds `value`.
     pub const fn new(value: T) -> Self {
         Self(std::sync::Mutex::new(value))
     }
 
-    /// Waits for the other holder, and locks.
+    /// Blocks until the mutex is free, and locks it.
     pub fn lock(&self) -> MutexGuard<'_, T> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The value, without a lock: nobody else can have it.
+    /// Returns the value without locking, since the reference is exclusive.
     pub fn get_mut(&mut self) -> &mut T {
         self.0.get_mut().unwrap_or_else(PoisonError::into_inner)
     }

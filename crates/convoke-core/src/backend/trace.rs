@@ -1,7 +1,8 @@
-//! Traces of messages, by the OpenTelemetry API alone. Without an SDK no span is made, and a caller's trace is passed on.
+//! Message tracing through the OpenTelemetry API. Without an SDK, no spans are created and the caller's trace
+//! context is passed on.
 //!
-//! The first node that traces decides whether a trace is sampled, and all others keep to it. The decision travels in the
-//! envelope: as `traceparent` when it is "yes", and as `unsampled` when it is "no".
+//! The first node with tracing enabled decides whether a trace is sampled, and all other nodes follow. The
+//! envelope carries the decision as `traceparent` for a sampled trace, or as `unsampled` otherwise.
 mod names;
 pub mod sampling;
 
@@ -30,7 +31,7 @@ const TRACE_LENGTH_MAX: Duration = Duration::from_secs(600);
 /// Made on first use: the SDK must be installed before.
 static TRACER: LazyLock<BoxedTracer> = LazyLock::new(|| opentelemetry::global::tracer("convoke"));
 
-/// A step on the way of a message, followed by a span. The span ends with the last clone of its context.
+/// The span of one step in handling a message. It ends when the last clone of its context is dropped.
 #[derive(Clone)]
 pub struct MessageSpan(Context);
 
@@ -41,10 +42,10 @@ impl std::fmt::Debug for MessageSpan {
 }
 
 impl MessageSpan {
-    /// Begins the span of an HTTP request, such as `POST /orders`. `None`: nothing is traced here, and the caller sent no
-    /// trace.
+    /// Starts the span of an HTTP request, such as `POST /orders`. Returns `None` if tracing is disabled and
+    /// the caller sent no trace context.
     ///
-    /// The caller's span is its parent, unless a span of this process is active: that one is nearer.
+    /// The parent is this process's active span if there is one, and the caller's span otherwise.
     pub fn request(name: impl FnOnce() -> String, caller: Option<SpanContext>) -> Option<Self> {
         if caller.is_none() && !traces_enabled() {
             return None;
@@ -112,7 +113,7 @@ impl MessageSpan {
         }
     }
 
-    /// Adds attributes, which are made only when somebody records them.
+    /// Adds attributes. The closure is called only if the span is recorded.
     pub fn describe(&self, attributes: impl FnOnce() -> Vec<KeyValue>) {
         let span = self.0.span();
         if span.is_recording() {
@@ -125,7 +126,7 @@ impl MessageSpan {
         envelope.inject(self.0.span().span_context());
     }
 
-    /// Notes that this step failed. The text is made only when somebody records it.
+    /// Marks the span as failed. The closure is called only if the span is recorded.
     pub fn fail(&self, error: impl FnOnce() -> String) {
         let span = self.0.span();
         if span.is_recording() {
@@ -135,7 +136,8 @@ impl MessageSpan {
         }
     }
 
-    /// Runs a future under this span: what it sends, and spans of the application, come below it.
+    /// Runs a future in this span. Messages that it sends and spans that it creates become children of this
+    /// span.
     pub fn around<F: Future>(&self, future: F) -> WithContext<F> {
         future.with_context(self.0.clone())
     }
@@ -254,7 +256,7 @@ fn traceparent(span: &SpanContext) -> Box<str> {
     format!("00-{}-{}-{:02x}", span.trace_id(), span.span_id(), span.trace_flags().to_u8()).into()
 }
 
-/// Reads a `traceparent`. `None` for what is not one, or is not version 00.
+/// Parses a `traceparent` header. Returns `None` if it is malformed or its version is not 00.
 pub fn parse_traceparent(text: &str) -> Option<SpanContext> {
     let mut parts = text.split('-');
     let (version, trace, span, flags) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);

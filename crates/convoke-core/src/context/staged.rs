@@ -9,7 +9,7 @@ use crate::{
     staging::{StagedDue, StagedItem},
 };
 
-/// A message that a handler staged, to add something to it. It leaves with the outcome, used or not.
+/// A staged message, to which you can add options. The message is committed even if you ignore this value.
 pub struct StagedMessage<'a> {
     cx: &'a Context,
     /// The place of the message among the staged. It is free when the message was refused.
@@ -17,20 +17,23 @@ pub struct StagedMessage<'a> {
 }
 
 impl StagedMessage<'_> {
-    /// The id of the message: the same at each repetition of the run. [`Mediator::cancel`](crate::Mediator::cancel) takes that of
-    /// a command that is to be run later, while it is not due.
+    /// Returns the message's ID, which is the same in every attempt.
+    ///
+    /// To cancel a delayed command before it is due, pass this ID to
+    /// [`Mediator::cancel`](crate::Mediator::cancel).
     pub fn id(&self) -> Uuid {
         self.cx.staged_id(self.place)
     }
 
-    /// Adds a header; the message's handlers see it as `cx.header(name)`. One that cannot travel turns the run into a
+    /// Adds a header, which handlers read with `cx.header(name)`. An invalid header turns the attempt into a
     /// fault.
     pub fn header(self, name: impl AsRef<str>, value: impl AsRef<str>) -> Self {
         self.change(|StagedItem { message, .. }| message.envelope.add_header(name.as_ref(), value.as_ref()))
     }
 
-    /// The key under which a command runs once, sent or enqueued: 1 to 255 visible ASCII characters. Default: its id. An event
-    /// has none, and one that is given turns the run into a fault.
+    /// Sets the command's idempotency key: 1 to 255 visible ASCII characters. Default: the command's ID.
+    ///
+    /// Sent and enqueued commands share their keys. Setting a key on an event turns the attempt into a fault.
     pub fn idempotency_key(self, key: impl Into<String>) -> Self {
         self.change(|StagedItem { message, .. }| match message.kind {
             MessageKind::Event => Err(Invalid::field("idempotency_key", "an event has none")),

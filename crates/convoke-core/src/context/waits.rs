@@ -76,16 +76,19 @@ impl WaitEnd {
 }
 
 impl Context {
-    /// Waits for the first event with this key, also one that came before. `None`: it did not come within this time, which
-    /// counts from the first run that gets here.
+    /// Waits for the first event with this key, including one that has already arrived.
     ///
-    /// The run ends here, and `?` hands on what ends it. The command comes again when the event is there or the time is over, on any
-    /// node, and its handler runs from the beginning, with the answers of its steps. Meanwhile it holds no task, no lease and no place
-    /// among the messages in flight. So only an enqueued command can wait. The app takes the events by
-    /// [`App::awaits`](crate::App::awaits).
+    /// Returns `None` if no event arrives within the timeout. The timeout starts when the first attempt
+    /// reaches this call.
+    ///
+    /// Waiting ends the current attempt, so propagate the error with `?`. When the event arrives or the
+    /// timeout expires, the handler runs again from the beginning on any node, and its finished steps return
+    /// their stored results. In the meantime it holds no task, lease or in-flight slot.
+    ///
+    /// Only an enqueued command can wait. Register the event type with [`App::awaits`](crate::App::awaits).
     ///
     /// # Errors
-    /// What ends this run.
+    /// Returns the [`Fault`] that ends this attempt.
     pub async fn wait<E: Event>(&self, key: impl Display, within: Duration) -> Result<Option<E>, Fault> {
         let content = Box::pin(self.wait_for(E::NAME, &key.to_string(), within)).await?;
         content.map(|content| self.read_answer(&content)).transpose()

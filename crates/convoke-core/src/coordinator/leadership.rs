@@ -2,32 +2,32 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The leader, as one node knows it.
+/// One node's view of the current leader.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Leadership {
-    /// This node.
+    /// This node is the leader.
     Leader {
         /// The term of this node's leadership. No other node leads in it.
         term: u64,
     },
-    /// Another node.
+    /// Another node is the leader.
     Follower {
-        /// The node that leads.
+        /// The leader.
         leader: LeaderInfo,
     },
-    /// Nobody that this node knows of.
+    /// This node knows of no leader.
     #[default]
     NoLeader,
 }
 
-/// A leader, and where it is reached.
+/// The identity and address of a leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderInfo {
-    /// The id of its node, as in [`App::node`](crate::App::node).
+    /// The leader's node ID, as set by [`App::node`](crate::App::node).
     pub node: String,
-    /// The base URL of its HTTP server, when it has one, such as `http://10.0.0.1:8081`.
+    /// The base URL of the leader's HTTP server, if it has one, such as `http://10.0.0.1:8081`.
     pub http: Option<String>,
-    /// The term of its leadership.
+    /// The leader's term.
     pub term: u64,
 }
 
@@ -42,34 +42,36 @@ pub struct Fence {
     pub index: u64,
 }
 
-/// This node does not lead.
+/// The error returned when this node is not the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Default, thiserror::Error)]
 #[error("not the leader{}", .leader.as_ref().map(|leader| format!(", ask {leader}")).unwrap_or_default())]
 pub struct NotLeader {
-    /// The node that leads, when it is known.
+    /// The current leader, if it is known.
     pub leader: Option<LeaderInfo>,
 }
 
 impl Leadership {
-    /// The term in which this node leads.
+    /// Returns the term if this node is the leader.
     pub fn term(&self) -> Option<u64> {
         if let Self::Leader { term } = self { Some(*term) } else { None }
     }
 
-    /// Returns `true` if this node leads. Not a check: by the time it is looked at another one may lead. Ask
-    /// [`Coordinator::confirm`](crate::Coordinator::confirm) before something that only the leader may do.
+    /// Returns `true` if this node believes that it is the leader.
+    ///
+    /// The result may already be stale. Call [`Coordinator::confirm`](crate::Coordinator::confirm) before you
+    /// do anything that only the leader may do.
     pub fn is_leader(&self) -> bool {
         self.term().is_some()
     }
 
-    /// The other node that leads.
+    /// Returns the leader if it is another node.
     pub fn leader(&self) -> Option<&LeaderInfo> {
         if let Self::Follower { leader } = self { Some(leader) } else { None }
     }
 }
 
 impl LeaderInfo {
-    /// The address to which a caller may go instead: the HTTP address, or the node's id when it has none.
+    /// Returns the leader's HTTP address for redirects, or its node ID if it has no address.
     pub fn address(&self) -> &str {
         self.http.as_deref().unwrap_or(&self.node)
     }

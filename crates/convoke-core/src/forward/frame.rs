@@ -1,4 +1,4 @@
-//! A request and its answer as bytes, for [`Forwarder`](crate::Forwarder)s that send them over a wire of their own.
+//! Encoding of requests and responses for [`Forwarder`](crate::Forwarder)s that use their own connections.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -61,10 +61,10 @@ impl FramedContent {
     }
 }
 
-/// A request as bytes, with its envelope.
+/// Encodes a request with its envelope.
 ///
 /// # Errors
-/// `Refused` when its content cannot be encoded.
+/// Returns `Refused` if the payload cannot be encoded.
 pub fn request(message: &Outgoing) -> Result<Bytes, TransportError> {
     let refused = |error| TransportError::new(TransportErrorKind::Refused, error);
     let envelope = &message.envelope;
@@ -80,10 +80,10 @@ pub fn request(message: &Outgoing) -> Result<Bytes, TransportError> {
     Codec::MessagePack.encode(&request).map_err(refused)
 }
 
-/// Reads a request that arrived just now.
+/// Decodes a request that has just arrived.
 ///
 /// # Errors
-/// `Undecodable` for what is not one, or is larger than the limits.
+/// Returns `Undecodable` if the bytes are malformed or exceed the limits.
 pub fn read_request(bytes: &[u8], limits: &Limits) -> Result<Incoming, DeliveryError> {
     let undecodable = |text: String| DeliveryError::Undecodable(format!("not a forwarded request: {text}"));
     let received = Instant::now();
@@ -105,7 +105,7 @@ pub fn read_request(bytes: &[u8], limits: &Limits) -> Result<Incoming, DeliveryE
     Ok(Incoming { name: read.name.into(), payload, envelope, received, position: None, stored: None })
 }
 
-/// An answer as bytes. One that cannot be encoded is a fault: its handler ran.
+/// Encodes a response. A response that cannot be encoded becomes a fault, because its handler has run.
 pub fn answer(answered: Response) -> Bytes {
     let ended = match answered {
         Response::Replied { payload, replayed } => {
@@ -121,10 +121,10 @@ pub fn answer(answered: Response) -> Bytes {
     Codec::MessagePack.encode(&answer).expect("texts and bytes can always be written as MessagePack")
 }
 
-/// Reads an answer.
+/// Decodes a response.
 ///
 /// # Errors
-/// `Disconnected` for what is not one: the request may have been carried out.
+/// Returns `Disconnected` if the bytes are malformed, because the handler may have run.
 pub fn read_answer(bytes: &[u8], limits: &Limits) -> Result<Response, TransportError> {
     let broken = |error: crate::BoxError| TransportError::new(TransportErrorKind::Disconnected, error);
     let read: FramedAnswer =
@@ -141,7 +141,7 @@ pub fn read_answer(bytes: &[u8], limits: &Limits) -> Result<Response, TransportE
     })
 }
 
-/// The most bytes a frame has whose payload is within the limits.
+/// Returns the maximum size of a frame whose payload is within the limits.
 pub const fn bytes_max(limits: &Limits) -> usize {
     limits.payload_bytes_max.saturating_add(OVERHEAD_BYTES_MAX)
 }

@@ -7,7 +7,7 @@ use crate::{
     BoxFuture, Command, DeliveryError, Invalid, Mediator, Never, Outgoing, SendError, trace::MessageSpan,
 };
 
-/// A command on its way into the store of jobs; await it.
+/// A command that is enqueued when you await it.
 #[must_use = "nothing is enqueued until it is awaited"]
 #[derive(Debug)]
 pub struct Enqueue<'a, C> {
@@ -24,9 +24,9 @@ pub struct Enqueue<'a, C> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct Enqueued {
-    /// The id of the job, which [`Mediator::cancel`] takes while it is not due.
+    /// The job's ID. Pass it to [`Mediator::cancel`] to cancel a job that is not due yet.
     pub id: Uuid,
-    /// True if a job of this id was stored before.
+    /// True if a job with this ID was already stored.
     pub duplicate: bool,
 }
 
@@ -36,31 +36,36 @@ impl<'a, C: Command> Enqueue<'a, C> {
         Self { mediator, command, due: Ok(None), timeout, key: None, headers: Vec::new() }
     }
 
-    /// Runs it after a delay.
+    /// Delays the command.
+    #[doc(alias = "delay")]
     pub fn after(mut self, delay: Duration) -> Self {
         self.due = SystemTime::now().checked_add(delay).map(Some).ok_or(delay);
         self
     }
 
-    /// Runs it at a time, by the broker's clock; at once when that has passed.
+    /// Runs the command at this time, by the broker's clock. If the time has passed, the command runs
+    /// immediately.
     pub fn at(mut self, time: SystemTime) -> Self {
         self.due = Ok(Some(time));
         self
     }
 
-    /// The key under which it runs once, sent or enqueued: 1 to 255 visible ASCII characters. Default: its id.
+    /// Sets the idempotency key: 1 to 255 visible ASCII characters. Default: the command's ID.
+    ///
+    /// Sent and enqueued commands share their keys.
     pub fn idempotency_key(mut self, key: impl Into<String>) -> Self {
         self.key = Some(key.into());
         self
     }
 
-    /// The longest time that storing it may take. Default: the configuration's `request_timeout`.
+    /// Sets how long to wait for the broker to store the message. Default: the configuration's
+    /// `request_timeout`.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// Adds a header; the handler sees it as `cx.header(name)`.
+    /// Adds a header, which handlers read with `cx.header(name)`.
     pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.headers.push((name.into(), value.into()));
         self

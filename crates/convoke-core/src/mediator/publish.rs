@@ -5,7 +5,7 @@ use tokio::time::Instant;
 
 use crate::{BoxFuture, DeliveryError, Event, Mediator, Outgoing, Receipt, SendError, trace::MessageSpan};
 
-/// An event on its way; await it.
+/// An event that is published when you await it.
 #[must_use = "nothing is published until it is awaited"]
 #[derive(Debug)]
 pub struct Publish<'a, E> {
@@ -20,13 +20,14 @@ impl<'a, E: Event> Publish<'a, E> {
         Self { mediator, event, timeout: mediator.node.config.request_timeout, headers: Vec::new() }
     }
 
-    /// The longest time that storing it may take. Default: the configuration's `request_timeout`.
+    /// Sets how long to wait for the broker to store the message. Default: the configuration's
+    /// `request_timeout`.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// Adds a header; handlers see it as `cx.header(name)`.
+    /// Adds a header, which handlers read with `cx.header(name)`.
     pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.headers.push((name.into(), value.into()));
         self

@@ -6,23 +6,23 @@ use uuid::Uuid;
 use super::RowInfo;
 use crate::{BoxFuture, StoreError};
 
-/// The outbox of one service, to be looked at and mended.
+/// Inspects and repairs the outbox of one service.
 ///
-/// Its rows are named by the slot and the place there, such as `17:4`.
+/// A row's *place* is its slot and its position in that slot, such as `17:4`.
 ///
 /// # Errors
-/// Each method fails when the store does not answer, and when a place is none of its own.
+/// Each method fails if the store does not respond, or if a place is not valid for this store.
 pub trait OutboxAdmin: fmt::Debug + Send + Sync {
-    /// Lists messages slot by slot, oldest first in each. `after` is an earlier page's `next`.
+    /// Lists messages by slot, oldest first within each slot. Pass the previous page's `next` as `after`.
     fn page<'a>(
         &'a self,
         part: OutboxPart,
         after: Option<&'a str>,
         limit: usize,
     ) -> BoxFuture<'a, Result<OutboxPage, StoreError>>;
-    /// Counts the messages that wait, and those that were put aside.
+    /// Returns the number of waiting messages and the number of quarantined messages.
     fn count(&self) -> BoxFuture<'_, Result<[u64; 2], StoreError>>;
-    /// Lets a message that was put aside wait again, behind those that wait already. `false`: it is not there.
+    /// Moves a quarantined message to the back of its queue. Returns `false` if the message does not exist.
     fn retry<'a>(&'a self, place: &'a str) -> BoxFuture<'a, Result<bool, StoreError>>;
 }
 
@@ -31,21 +31,22 @@ pub trait OutboxAdmin: fmt::Debug + Send + Sync {
 pub enum OutboxPart {
     /// Messages that wait for the broker.
     Waiting,
-    /// Messages that were put aside, because the broker will never take them as they are.
+    /// Quarantined messages, which the broker has permanently rejected.
+    #[doc(alias = "quarantined")]
     SetAside,
 }
 
-/// Some messages, and where to go on.
+/// A page of outbox messages.
 #[derive(Debug, Clone)]
 pub struct OutboxPage {
     /// The messages.
     pub rows: Vec<WaitingRow>,
-    /// The next page's `after`. `None`: this was the last one.
+    /// The value to pass as `after` for the next page, or `None` on the last page.
     pub next: Option<String>,
 }
 
 impl OutboxPage {
-    /// A page of at most `limit` messages: a full one has a next one.
+    /// Creates a page of at most `limit` messages. A full page links to a next page.
     #[must_use]
     pub fn new(rows: Vec<WaitingRow>, limit: usize) -> Self {
         let next = rows.last().filter(|_| rows.len() >= limit).map(|row| row.place.clone());
@@ -56,19 +57,19 @@ impl OutboxPage {
 /// A message in an outbox.
 #[derive(Debug, Clone)]
 pub struct WaitingRow {
-    /// Names the row: what [`OutboxAdmin::retry`] takes.
+    /// Identifies the row for [`OutboxAdmin::retry`].
     pub place: String,
     /// The id under which it is published.
     pub id: Uuid,
-    /// The time since when it waits, or is put aside.
+    /// When the message was staged or quarantined.
     pub since: SystemTime,
-    /// The content of the row. `None`: another version wrote it, or it is damaged.
+    /// The row's metadata, or `None` if the row is corrupt or was written by another version.
     pub info: Option<RowInfo>,
-    /// The reason why it was put aside. `None`: it waits.
+    /// The reason for the quarantine, or `None` if the message is waiting.
     pub problem: Option<String>,
 }
 
-/// The error for a place that no list has told.
+/// Creates the error for a place that is not valid for this store.
 #[must_use]
 pub fn unknown_place(place: &str) -> StoreError {
     StoreError::refused(format!("{place:?} is no place in an outbox: take one that a list told"))

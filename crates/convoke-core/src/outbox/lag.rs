@@ -10,15 +10,16 @@ use tokio::time::Instant;
 
 use crate::{SlotState, backend::sync::Mutex};
 
-/// The lag of a service's outbox: what this node last saw, a sweep ago at most, with what it committed since.
+/// The backlog of a service's outbox. It combines this node's latest sweep with the node's own commits since
+/// then.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct OutboxLag {
-    /// Messages that wait for the broker.
+    /// The number of messages waiting for the broker.
     pub waiting: u64,
-    /// For how long the oldest of them does.
+    /// The age of the oldest waiting message.
     pub oldest: Option<Duration>,
-    /// Messages that were put aside, because the broker will never take them.
+    /// The number of quarantined messages, which the broker has permanently rejected.
     pub set_aside: u64,
 }
 

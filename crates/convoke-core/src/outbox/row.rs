@@ -13,21 +13,21 @@ use crate::{
     staging::{StagedDue, StagedItem},
 };
 
-/// The content of a row, for people.
+/// The metadata of an outbox row, for display.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RowInfo {
     /// The wire name of the message.
     pub name: String,
-    /// An event, or a command that is enqueued.
+    /// Whether the message is an event or an enqueued command.
     pub kind: MessageKind,
     /// The node that staged it.
     pub source: Option<String>,
-    /// The partition of its key. `None`: it has no key.
+    /// The partition of the message's key, or `None` if it has no key.
     pub partition: Option<u8>,
     /// The time at which the enqueued command is due.
     pub due: Option<SystemTime>,
-    /// Bytes of the message itself.
+    /// The payload size in bytes.
     pub payload_bytes: usize,
 }
 
@@ -51,7 +51,7 @@ const NAMES_MAX: usize = 4096;
 const NAME_BYTES_MAX: usize = 256;
 
 impl StagedRow {
-    /// Describes the row. `None`: it was not written by this version, or is damaged.
+    /// Returns the row's metadata, or `None` if the row is corrupt or was written by another version.
     pub fn describe(&self) -> Option<RowInfo> {
         let written = self.written().ok()?;
         Some(RowInfo {

@@ -9,12 +9,13 @@ use crate::{Mediator, node::NodeInner};
 
 /// The wire name under which members of a cluster ask each other.
 pub(crate) const ASK: &str = "convoke.ask.v1";
-/// The time for which the answers of all nodes are gathered.
+/// How long to collect replies from all nodes.
 pub const GATHER_FOR: Duration = Duration::from_millis(500);
 
 impl Mediator {
-    /// Asks all nodes of this service how they are and what they handle. Over NATS this takes half a second. A node that has not
-    /// answered by then is missing.
+    /// Collects a report from every node of this service.
+    ///
+    /// Over NATS this takes 500 ms. Nodes that do not reply in that time are omitted.
     pub async fn node_reports(&self) -> Vec<NodeReport> {
         let answers = self.node.ask_nodes(NodeQuestion::Report).await;
         // A node may answer twice: over NATS it hears its own question, and members of a cluster may share an in-process bus.
@@ -25,9 +26,12 @@ impl Mediator {
         reports.collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
-    /// Asks all nodes of this service what became of a message: the runs of its handlers, and of all that belongs to the same
-    /// chain, in the order in which they began. Each node remembers its last 4,096 runs, and the failed ones longer. It tells the
-    /// newest 256 of a chain.
+    /// Returns a message's history from all nodes of this service.
+    ///
+    /// The result lists the handler attempts for the message and for the rest of its chain, ordered by start
+    /// time. Each node remembers its last 4,096 attempts, and keeps failed ones longer. It returns at most
+    /// the newest 256 of a chain.
+    #[doc(alias = "history", alias = "message history")]
     pub async fn runs_of(&self, message: Uuid) -> Vec<MessageRun> {
         let found = self.runs_named(message).await;
         match found.first().map(|run| run.correlation) {
@@ -36,8 +40,11 @@ impl Mediator {
         }
     }
 
-    /// The number of events and enqueued commands that the nodes of this service have not handled yet. An event that several nodes or
-    /// groups handle counts for each of them. `None`: the broker does not say.
+    /// Returns the number of events and enqueued commands that this service has not handled yet, or `None` if
+    /// the broker does not report it.
+    ///
+    /// An event counts once for each node or group that handles it.
+    #[doc(alias = "consumer lag")]
     pub async fn backlog(&self) -> Option<u64> {
         let deadline = Instant::now() + GATHER_FOR;
         self.node.transport.backlog(deadline).await.ok()

@@ -27,7 +27,7 @@ impl DurationCounts {
         self.counts.iter().fold(0, |sum, count| sum.saturating_add(*count))
     }
 
-    /// Returns `true` if there was no duration.
+    /// Returns `true` if the histogram is empty.
     pub fn is_empty(&self) -> bool {
         self.count() == 0
     }
@@ -37,8 +37,9 @@ impl DurationCounts {
         Duration::from_micros(self.sum_us)
     }
 
-    /// The duration that this share of all durations did not exceed: 0.99 gives the 99th percentile. It is estimated within its bucket,
-    /// and never above 30 s, where the last bucket begins. `None`: there was no duration.
+    /// Returns a percentile, or `None` if the histogram is empty. Pass 0.99 for p99.
+    ///
+    /// The value is estimated within its bucket. It is never above 30 s, where the last bucket starts.
     ///
     /// ```
     /// use convoke_core::report::DurationCounts;
@@ -85,7 +86,7 @@ impl DurationCounts {
         self.sum_us = self.sum_us.saturating_add(other.sum_us);
     }
 
-    /// The durations that were counted after an earlier reading.
+    /// Returns the difference from an earlier histogram.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         let after = |bucket: usize| self.counts[bucket].saturating_sub(earlier.counts[bucket]);

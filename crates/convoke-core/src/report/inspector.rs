@@ -8,7 +8,8 @@ use bytes::Bytes;
 use super::{HandlerReport, NodeAnswer, NodeQuestion};
 use crate::{Codec, DeliveryError, Limits, Payload, Response, node::NodeInner};
 
-/// Answers what others ask about a node. The node's transport holds it, which does not keep the node alive.
+/// Replies to introspection queries about a node. The transport holds it, and it does not keep the node
+/// alive.
 #[derive(Clone)]
 pub struct NodeInspector(Weak<NodeInner>);
 
@@ -17,18 +18,18 @@ impl NodeInspector {
         Self(Arc::downgrade(node))
     }
 
-    /// The time at which the node started, in milliseconds since 1970, and its handlers. `None`: the node is gone.
+    /// Returns the node's start time in Unix milliseconds and its handlers, or `None` if the node is gone.
     pub fn handlers(&self) -> Option<(u64, Vec<HandlerReport>)> {
         self.0.upgrade().map(|node| (node.activity.started_unix_ms, node.activity.handler_reports()))
     }
 
-    /// Answers a question, within 300 ms. `None`: the node is gone.
+    /// Replies to a query within 300 ms. Returns `None` if the node is gone.
     pub async fn answer(&self, question: NodeQuestion) -> Option<NodeAnswer> {
         let node = self.0.upgrade()?;
         Some(node.answer(question).await)
     }
 
-    /// Answers a question that came as bytes. `None`: the node is gone, or does not understand it.
+    /// Replies to an encoded query. Returns `None` if the node is gone or cannot decode the query.
     pub async fn answer_bytes(&self, question: &[u8]) -> Option<Bytes> {
         let question = Codec::default().decode(question, &Limits::default()).ok()?;
         Codec::default().encode(&self.answer(question).await?).ok()

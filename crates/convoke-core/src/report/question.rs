@@ -7,31 +7,31 @@ use crate::{
     Codec, CodecError, Envelope, Limits, MessageKind, Outgoing, PARTITION_UNKEYED, Payload, Response,
 };
 
-/// A question to all nodes of a service.
+/// An introspection query for all nodes of a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeQuestion {
-    /// How they are, and what they handle.
+    /// Requests each node's status and handler statistics.
     Report,
-    /// What they remember of a message, and of what followed from it.
+    /// Requests the history of a message and of the messages that it caused.
     RunsOf(Uuid),
 }
 
-/// A node's answer to a [`NodeQuestion`].
+/// A node's reply to a [`NodeQuestion`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum NodeAnswer {
-    /// To [`NodeQuestion::Report`].
+    /// The reply to [`NodeQuestion::Report`].
     Report(Box<NodeReport>),
-    /// To [`NodeQuestion::RunsOf`].
+    /// The reply to [`NodeQuestion::RunsOf`].
     Runs(Vec<MessageRun>),
 }
 
 impl NodeQuestion {
-    /// The question as bytes, for transports between processes.
+    /// Encodes the query for a networked transport.
     pub fn to_bytes(&self) -> Bytes {
         Codec::default().encode(self).expect("names and ids can always be written")
     }
 
-    /// The question as a request, for a cluster whose members hand each other requests.
+    /// Wraps the query in a request, for a cluster whose members forward requests.
     pub fn to_request(&self) -> Outgoing {
         let payload = Payload::Bytes { codec: Codec::default(), bytes: self.to_bytes() };
         let (kind, partition) = (MessageKind::Query, PARTITION_UNKEYED);
@@ -40,15 +40,15 @@ impl NodeQuestion {
 }
 
 impl NodeAnswer {
-    /// The answer that [`NodeInspector::answer_bytes`](super::NodeInspector::answer_bytes) wrote.
+    /// Decodes the output of [`NodeInspector::answer_bytes`](super::NodeInspector::answer_bytes).
     ///
     /// # Errors
-    /// When it is no answer.
+    /// Returns an error if the bytes are malformed.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
         Codec::default().decode(bytes, &Limits::default())
     }
 
-    /// All runs in the answers, in the order in which they began. A run that a node told twice is there once.
+    /// Merges the attempts from all replies, ordered by start time and without duplicates.
     pub fn runs(answers: Vec<Self>) -> Vec<MessageRun> {
         let runs = answers.into_iter().flat_map(|answer| match answer {
             Self::Runs(runs) => runs,
@@ -62,7 +62,7 @@ impl NodeAnswer {
         runs
     }
 
-    /// The answer to [`NodeQuestion::to_request`]. `None`: the member has none.
+    /// Decodes the response to [`NodeQuestion::to_request`]. Returns `None` if the member had no reply.
     pub fn from_response(response: &Response) -> Option<Self> {
         let Response::Replied { payload, .. } = response else { return None };
         Self::from_bytes(&payload.encoded(Codec::default()).ok()?.1).ok()

@@ -16,14 +16,14 @@ const FAILED_MAX: usize = 1024;
 /// The most runs in one answer.
 const ANSWER_MAX: usize = 256;
 
-/// One run of a handler for one message. It has ids, names and times, and no content.
+/// One attempt of a handler for one message. It contains IDs, names and times, but no payload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MessageRun {
     /// The id of the message.
     pub id: Uuid,
     /// The message whose handler sent or published this one.
     pub causation: Option<Uuid>,
-    /// The message that began the chain; this one when it did.
+    /// The first message in the chain. For the first message, this is its own ID.
     pub correlation: Uuid,
     /// The wire name of the message.
     pub message: String,
@@ -33,38 +33,38 @@ pub struct MessageRun {
     pub handler: String,
     /// The node on which it ran.
     pub node: String,
-    /// The number of the run for this message on its node, from 1.
+    /// The number of this attempt on its node, starting at 1.
     pub attempt: u32,
     /// The time at which the message was stored, for an event or an enqueued command, in microseconds since 1970.
     pub stored_unix_us: Option<u64>,
-    /// The time at which the run began, in microseconds since 1970.
+    /// When the attempt started, in microseconds since 1970.
     pub began_unix_us: u64,
-    /// The length of the run in microseconds.
+    /// The duration of the attempt in microseconds.
     pub took_us: u64,
-    /// The end of the run.
+    /// The result of the attempt.
     pub outcome: RunOutcome,
 }
 
-/// Messages of which each but the first was sent or published while another one was handled.
+/// A message and all the messages that it caused, directly or indirectly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MessageChain {
     /// The id of the first message.
     pub first: Uuid,
-    /// The time at which the newest run of a handler for one of them began, in microseconds since 1970.
+    /// When the chain's most recent attempt started, in microseconds since 1970.
     pub latest_unix_us: u64,
 }
 
-/// The way in which a run of a handler ended.
+/// The result of a handler attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RunOutcome {
     /// The handler succeeded.
     Ok,
-    /// The handler refused, and the caller was told.
+    /// The handler rejected the message.
     Rejected,
     /// The handler failed.
     Failed,
-    /// The handler waits for an event.
+    /// The handler is waiting for an event.
     Waiting,
 }
 

@@ -12,8 +12,10 @@ use futures_util::{
 
 use crate::{Error, connection::ServerConnection, denied::DeniedSubject, subjects::NodeSubjects, wire};
 
-/// Events as they are published, until the connection breaks. One whose confirmation got lost is published again, and
-/// comes again. Whoever reads too slowly misses some, which [`Transport::counters`](crate::Transport::counters) tell.
+/// A live feed of published events, which ends when the connection is lost.
+///
+/// An event appears twice if its publisher retries after a lost confirmation. A slow reader misses events,
+/// which [`Transport::counters`](crate::Transport::counters) reports.
 #[derive(Debug)]
 pub struct EventSubscription {
     names: NodeSubjects,
@@ -30,9 +32,9 @@ pub struct EventSubscription {
 pub struct PublishedEvent {
     /// The wire name of the event.
     pub name: String,
-    /// The content.
+    /// The payload.
     pub payload: Payload,
-    /// The envelope. `None`: a client that knows none published the event.
+    /// The envelope, or `None` if a non-Convoke client published the event without one.
     pub envelope: Option<Envelope>,
 }
 
@@ -54,7 +56,8 @@ impl EventSubscription {
     /// Waits for the next event.
     ///
     /// # Errors
-    /// When the server does not allow us to listen, and when the connection broke: events may be missing then.
+    /// Returns an error if the server denies permission or the connection is lost. Events may have been
+    /// missed.
     pub async fn next(&mut self) -> Result<PublishedEvent, Error> {
         let broke = || Error::unavailable("the connection to NATS broke: events may be missing from here on");
         let is_meant = |denied: &DeniedSubject| denied.subscribe && self.subjects.contains(&denied.subject);

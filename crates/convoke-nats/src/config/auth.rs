@@ -7,7 +7,7 @@ use serde::Deserialize;
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Auth {
-    /// Nobody, or as the address says.
+    /// No credentials, except any in the URL.
     #[default]
     None,
     /// A user with a password.
@@ -19,9 +19,9 @@ pub enum Auth {
     },
     /// A token.
     Token(String),
-    /// The seed of an nkey, starting with `SU`.
+    /// An NKey seed, which starts with `SU`.
     NkeySeed(String),
-    /// A file with a JWT and the seed it belongs to.
+    /// A credentials file with a JWT and its seed.
     CredentialsFile(PathBuf),
 }
 
@@ -37,27 +37,27 @@ impl fmt::Debug for Auth {
     }
 }
 
-/// The protection of the connection. The files are PEM.
+/// The TLS settings of the connection. All files are in PEM format.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Tls {
-    /// The authority whose certificates are trusted. Default: the system's.
+    /// The certificate authority to trust. Default: the system's roots.
     pub ca: Option<PathBuf>,
-    /// Our own certificate, when the server wants one. With [`key`](Self::key).
+    /// The client certificate, if the server requires one. Also set [`key`](Self::key).
     pub cert: Option<PathBuf>,
-    /// The key of our certificate.
+    /// The private key of the client certificate.
     pub key: Option<PathBuf>,
-    /// Refuse a server without TLS. Default: false.
+    /// Whether to reject a server without TLS. Default: false.
     pub require: bool,
 }
 
 impl Tls {
-    /// Trusts certificates signed by this file's, and refuses a server without TLS.
+    /// Requires TLS, and trusts the certificate authority in this file.
     pub fn ca(path: impl Into<PathBuf>) -> Self {
         Self { ca: Some(path.into()), require: true, ..Self::default() }
     }
-    /// Shows a certificate of our own.
+    /// Sets a client certificate and its private key.
     pub fn client_certificate(mut self, cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         self.cert = Some(cert.into());
         self.key = Some(key.into());

@@ -5,24 +5,27 @@ use tokio::sync::Semaphore;
 
 use crate::{Error, subjects};
 
-/// The configuration of the stores in NATS. Equal on all nodes of a namespace: a bucket that differs is never changed.
+/// The configuration of the NATS stores. Use the same values on all nodes of a namespace, because an existing
+/// bucket is never modified.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct StoresConfig {
     /// The namespace of the buckets: `<NAMESPACE>_CLAIMS` and `<NAMESPACE>_INBOX`. Default: `convoke`.
     pub namespace: String,
-    /// The longest time that one operation may take, with all its attempts. Default: 3 s.
+    /// The time limit for one operation, including its retries. Default: 3 s.
     #[serde(with = "convoke_core::backend::duration")]
     pub timeout: Duration,
-    /// Writes on their way to the server that it has not confirmed. At least 1. Default: 256.
+    /// The maximum number of writes that the server has not confirmed yet. At least 1. Default: 256.
     pub window: usize,
-    /// Size of the bucket of claims; when it is full, commands are refused until records expire. Default: 1 GiB.
-    pub claims_bytes_max: u64,
-    /// Size of the bucket of checkpoints, steps and schedules; when it is full, none of them can be stored. Default: 256 MiB.
-    pub inbox_bytes_max: u64,
-    /// Size of the bucket of awaited events, which are kept for 30 days; when it is full, no more are stored, and nobody is woken by them.
+    /// The maximum size of the claims bucket. If it is full, commands fail until records expire.
     /// Default: 1 GiB.
+    pub claims_bytes_max: u64,
+    /// The maximum size of the bucket for checkpoints, workflow steps and schedules. If it is full, none of
+    /// them can be stored. Default: 256 MiB.
+    pub inbox_bytes_max: u64,
+    /// The maximum size of the bucket for awaited events, which are kept for 30 days. If it is full, new
+    /// events are not stored and wake no workflow. Default: 1 GiB.
     pub awaited_bytes_max: u64,
 }
 
@@ -40,7 +43,7 @@ impl Default for StoresConfig {
 }
 
 impl StoresConfig {
-    /// The defaults, for the buckets of a namespace.
+    /// Creates the default configuration for a namespace.
     pub fn new(namespace: impl Into<String>) -> Self {
         Self { namespace: namespace.into(), ..Self::default() }
     }

@@ -13,7 +13,7 @@ use super::{
     key,
 };
 
-/// The largest checkpoint that is stored.
+/// The maximum size of a checkpoint.
 pub const CHECKPOINT_BYTES_MAX: usize = 512 * 1024;
 
 /// The form that is written, and the only one that is read.

@@ -5,7 +5,7 @@ use convoke_core::App;
 use super::{TestApp, faulty::FaultyNode};
 use crate::Faults;
 
-/// A [`TestApp`] before it starts. Made by [`TestApp::of`].
+/// A builder for a [`TestApp`]. Create it with [`TestApp::of`].
 #[must_use = "nothing runs until it is started"]
 pub struct Setup {
     make: Make,
@@ -20,17 +20,17 @@ impl Setup {
         Self { make, faults: None }
     }
 
-    /// Puts faults between the app and everything outside of it. Calls of the test meet them as well: it is a caller
-    /// on a node of its own.
+    /// Injects faults between the app and its broker and stores. The test's own calls are also affected,
+    /// because they come from a separate node.
     pub fn faults(mut self, faults: Faults) -> Self {
         self.faults = Some(faults);
         self
     }
 
-    /// Starts it, and prints the seed of its faults.
+    /// Starts the app and prints the fault seed.
     ///
     /// # Panics
-    /// As [`TestApp::start`].
+    /// The same as [`TestApp::start`].
     pub async fn start(self) -> TestApp {
         match self.faults {
             None => TestApp::start((self.make)()).await,

@@ -2,8 +2,8 @@ use std::{fmt, pin::Pin, sync::Arc};
 
 use convoke_core::App;
 
-/// The subject of [`assert_idempotent`](crate::assert_idempotent): an app, the world that outlives its nodes, and what
-/// to look at in the end.
+/// The system that [`assert_idempotent`](crate::assert_idempotent) tests: an app, the external state that
+/// outlives its nodes, and an optional probe.
 pub struct Subject<W> {
     pub(super) world: Box<dyn Fn() -> Made<'static, W> + Send + Sync>,
     pub(super) app: Box<OfWorld<W, App>>,
@@ -16,8 +16,10 @@ pub(super) type OfWorld<W, T> = dyn for<'a> Fn(&'a W) -> Made<'a, T> + Send + Sy
 pub(super) type Made<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 impl<W: 'static> Subject<W> {
-    /// `world` is made once for each run: databases and the like, as test doubles. `app` is made of it once for each
-    /// life of the node; what it makes itself dies with the node.
+    /// Creates a subject from two constructors.
+    ///
+    /// `world` creates the external state, such as a fake database, once per run. `app` builds the app from
+    /// that state each time the node starts. Anything that `app` creates is lost in a crash.
     pub fn new(
         world: impl AsyncFn() -> W + Send + Sync + 'static,
         app: impl AsyncFn(&W) -> App + Send + Sync + 'static,
@@ -36,8 +38,9 @@ impl<W: 'static> Subject<W> {
         }
     }
 
-    /// Also compares what this shows of the world, as its `Debug` form: leave out what changes by itself, such as times
-    /// and random ids, and what has no order of its own, such as a `HashMap`.
+    /// Adds a probe that reads the external state. Its `Debug` output is compared between runs.
+    ///
+    /// Leave out timestamps, random IDs and unordered collections such as `HashMap`.
     #[must_use]
     pub fn probe<V, P>(mut self, probe: P) -> Self
     where

@@ -11,7 +11,7 @@ use convoke_core::{
 };
 use uuid::Uuid;
 
-/// The record of what happened outside, in order, over all lives of a node: it outlives them.
+/// An ordered log of external effects, which is kept across all lives of a node.
 #[derive(Debug, Default)]
 pub struct Ledger {
     record: Mutex<Record>,
@@ -22,7 +22,7 @@ pub struct Ledger {
 pub struct Record {
     /// Each call that took effect.
     pub done: Vec<Effect>,
-    /// The number of them at each death of the node.
+    /// The number of effects at each crash.
     pub died_at: Vec<usize>,
 }
 
@@ -30,11 +30,11 @@ pub struct Record {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Effect {
-    /// An event was stored, or was there before.
+    /// An event was stored, or was a duplicate.
     Published(Stored),
-    /// A command was stored, or was there before.
+    /// A command was stored, or was a duplicate.
     Enqueued(Stored),
-    /// A message went to the dead letters.
+    /// A message was dead-lettered.
     DeadLettered {
         /// The wire name of the message.
         name: String,
@@ -43,14 +43,14 @@ pub enum Effect {
     },
     /// A claim ended with this outcome.
     Completed {
-        /// Whose.
+        /// The claim's key.
         key: ClaimKey,
-        /// How.
+        /// The stored outcome.
         outcome: StoredOutcome,
     },
-    /// How far the handlers of a node have come was stored.
+    /// A node's checkpoint was stored.
     Marked,
-    /// What a test says of its own.
+    /// A note added by the test.
     Noted(String),
 }
 
@@ -76,7 +76,7 @@ impl Stored {
 }
 
 impl Ledger {
-    /// Adds a line of a test's own.
+    /// Adds a note.
     pub fn note(&self, line: impl Into<String>) {
         self.add(Effect::Noted(line.into()));
     }
@@ -102,7 +102,7 @@ impl Ledger {
 }
 
 impl Record {
-    /// The lines of a test's own.
+    /// Returns the notes added by the test.
     pub fn notes(&self) -> impl Iterator<Item = &str> {
         self.done.iter().filter_map(|effect| match effect {
             Effect::Noted(line) => Some(&**line),

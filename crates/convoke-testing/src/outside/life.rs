@@ -17,7 +17,8 @@ use tokio::{sync::watch, time::Instant};
 use super::{CrashPoint, Effect, Ledger, OutsideStores, OutsideTransport, Side, Turns, Watched};
 use crate::faults::{FaultPlan, LossError};
 
-/// A life of a node: all its calls to the outside go through here, and at one of them it may end.
+/// One run of a node, from start to crash or shutdown. It intercepts the node's external calls, and can crash
+/// the node at one of them.
 pub struct Life {
     last: Option<CrashPoint>,
     faults: Option<Arc<FaultPlan>>,
@@ -33,7 +34,7 @@ pub struct Life {
 }
 
 impl Life {
-    /// A life that ends in order.
+    /// Creates a life without a crash.
     #[must_use]
     pub fn new(ledger: Arc<Ledger>) -> Self {
         let ended = watch::Sender::new(false);
@@ -42,7 +43,7 @@ impl Life {
         Self { last: None, faults: None, mortal: false, turns: None, calls, handled, ended, ledger, links }
     }
 
-    /// The same, with a death.
+    /// Sets the crash point.
     #[must_use]
     pub fn until(mut self, last: Option<CrashPoint>) -> Self {
         self.last = last;
@@ -55,14 +56,14 @@ impl Life {
         self
     }
 
-    /// The same, as a party whose calls are its steps.
+    /// Makes each external call wait for this party's turn.
     #[must_use]
     pub fn in_turns(mut self, turns: Arc<Turns>, party: usize) -> Self {
         self.turns = Some((turns, party));
         self
     }
 
-    /// A transport as this life reaches it. It is abandoned when the life ends.
+    /// Wraps a transport for this life. The transport is abandoned when the life ends.
     #[must_use]
     pub fn transport(self: &Arc<Self>, inner: impl Transport) -> OutsideTransport {
         let inner: Arc<dyn Transport> = Arc::new(inner);
@@ -70,7 +71,7 @@ impl Life {
         OutsideTransport::new(inner, self.clone())
     }
 
-    /// The stores as this life reaches them.
+    /// Wraps stores for this life.
     #[must_use]
     pub fn stores(self: &Arc<Self>, inner: &Stores) -> Stores {
         let outside = Arc::new(OutsideStores::new(inner.clone(), self.clone()));
@@ -78,13 +79,14 @@ impl Life {
         Stores { idempotency: outside.clone(), inbox: outside.clone(), awaited: outside, outbox }
     }
 
-    /// What an app needs, as the last of its behaviours, for its handlers' waits and [`step`](super::step)s to count.
+    /// Returns a behaviour that makes handlers' awaits and [`step`](super::step)s count as crash points. Add
+    /// it as the app's last behaviour.
     #[must_use]
     pub fn watch(self: &Arc<Self>) -> Watched {
         Watched(self.clone())
     }
 
-    /// Makes a call to the outside. From the node's death on, none begins and none is answered.
+    /// Makes an external call. After the crash, no call starts or returns.
     pub async fn call<T>(&self, name: impl Into<Cow<'static, str>>, call: impl Future<Output = T>) -> T {
         if self.has_ended() {
             return pending().await;
@@ -123,17 +125,17 @@ impl Life {
         self.ledger.note(line);
     }
 
-    /// Returns when the node died.
+    /// Waits until the node has crashed.
     pub async fn ended(&self) {
         let _ = self.ended.subscribe().wait_for(|ended| *ended).await; // the sender lives in self
     }
 
-    /// Returns `true` if the node died.
+    /// Returns `true` if the node has crashed.
     pub fn has_ended(&self) -> bool {
         *self.ended.borrow()
     }
 
-    /// What was called in this life, in order: each what it does, then what with.
+    /// Lists this life's calls in order, each as an operation followed by its target.
     pub fn calls(&self) -> Vec<String> {
         lock(&self.calls).iter().map(|call| call.to_string()).collect()
     }
@@ -147,7 +149,7 @@ impl Life {
         self.handled.store(true, Ordering::Relaxed);
     }
 
-    /// Returns `true` if a handler ran, of those that are watched.
+    /// Returns `true` if a watched handler ran.
     pub fn has_handled(&self) -> bool {
         self.handled.load(Ordering::Relaxed)
     }

@@ -1,34 +1,34 @@
 use std::fmt;
 
-/// The calls of one life that [`each_crash_point`] goes through at most.
+/// The maximum number of calls per life that [`each_crash_point`] tries.
 pub const CALLS_MAX: usize = 10_000;
 
-/// The end of a life: at so many calls to the outside.
+/// The external call at which a node crashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CrashPoint {
     /// The last call, counted from 1.
     pub call: usize,
-    /// On which side of its effect the node dies.
+    /// Whether the crash happens before or after the call takes effect.
     pub side: Side,
 }
 
-/// On which side of its effect the last call of a life breaks.
+/// Whether the crash happens before or after the call takes effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Side {
-    /// The call never reaches the outside.
+    /// The call never takes effect.
     Before,
-    /// The call is done outside, and its answer never arrives.
+    /// The call takes effect, but its response never arrives.
     After,
 }
 
 impl CrashPoint {
-    /// Before the `call`th call took effect, counted from 1.
+    /// Crashes before call number `call` takes effect. Calls are counted from 1.
     #[must_use]
     pub fn before(call: usize) -> Self {
         Self { call, side: Side::Before }
     }
 
-    /// After the `call`th call took effect, before its answer arrived.
+    /// Crashes after call number `call` takes effect, before its response arrives.
     #[must_use]
     pub fn after(call: usize) -> Self {
         Self { call, side: Side::After }
@@ -45,11 +45,13 @@ impl fmt::Display for CrashPoint {
     }
 }
 
-/// Runs something once for each place where a node can die: before and after each of its calls. `run` tells whether
-/// the node died; the first life that goes on to its end is the last one of its side.
+/// Calls `run` once for each crash point: before and after each external call.
+///
+/// `run` returns whether the node crashed. For each [`Side`], the iteration ends with the first life that
+/// finishes without a crash.
 ///
 /// # Panics
-/// When a life makes more than [`CALLS_MAX`] calls.
+/// Panics if a life makes more than [`CALLS_MAX`] calls.
 pub fn each_crash_point(mut run: impl FnMut(CrashPoint) -> bool) {
     for side in [Side::Before, Side::After] {
         let end = (1..=CALLS_MAX).find(|&call| !run(CrashPoint { call, side }));

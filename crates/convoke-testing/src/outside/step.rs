@@ -14,10 +14,10 @@ tokio::task_local! {
     static LIFE: Arc<Life>;
 }
 
-/// A call to the outside made by a handler under test: the node can die before and after it.
+/// Marks a handler's external call as a crash point, so that a test can crash the node before and after it.
 ///
-/// For test doubles of databases, mailers and the like. Where no test lets a node die it is just the call, and so it is
-/// in tasks that a handler spawns.
+/// Use it in test doubles for databases, mailers and similar services. Without crash injection, or in a task
+/// that the handler spawned, it simply runs the call.
 ///
 /// ```
 /// # use std::{collections::BTreeMap, sync::{Arc, Mutex}};
@@ -44,7 +44,7 @@ pub async fn step<T>(name: impl Into<Cow<'static, str>>, call: impl Future<Outpu
     }
 }
 
-/// A behaviour that counts where handlers wait, and lets their [`step`]s find the life they are in. Made by
+/// A behaviour that counts handlers' awaits and connects their [`step`]s to the current life. Create it with
 /// [`Life::watch`].
 #[derive(Debug)]
 pub struct Watched(pub(super) Arc<Life>);

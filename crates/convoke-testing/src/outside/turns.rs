@@ -11,10 +11,10 @@ use tokio::{sync::oneshot, time::sleep};
 /// The time for which [`Turns::rest`] waits: paused time passes when nothing else is left to do.
 const INSTANT: Duration = Duration::from_millis(1);
 
-/// Lets what several parties do go on step by step, in the order a test chooses. With paused time.
+/// Interleaves concurrent parties step by step, in an order that the test chooses. Use it with paused time.
 ///
-/// A party is a number. It takes its steps by [`pass`](Self::pass), or it is a [`Life`](super::Life) whose calls are
-/// steps, by [`Life::in_turns`](super::Life::in_turns).
+/// A party is identified by a number. It marks its steps with [`pass`](Self::pass). Alternatively,
+/// [`Life::in_turns`](super::Life::in_turns) makes each call of a [`Life`](super::Life) a step.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)] async fn main() {
@@ -53,24 +53,24 @@ struct TurnsState {
 type Step = Cow<'static, str>;
 
 impl Turns {
-    /// From the first step on everybody waits for his turn.
+    /// Creates a scheduler in which every step waits for its turn.
     pub fn held() -> Arc<Self> {
         let turns = Self::free();
         turns.hold();
         turns
     }
 
-    /// Nobody waits yet.
+    /// Creates a scheduler in which steps do not wait yet.
     pub fn free() -> Arc<Self> {
         Arc::new(Self { state: Mutex::default() })
     }
 
-    /// From now on everybody waits for his turn.
+    /// Makes every later step wait for its turn.
     pub fn hold(&self) {
         self.state().held = true;
     }
 
-    /// From now on nobody waits.
+    /// Lets all steps run without waiting.
     pub fn release(&self) {
         let mut state = self.state();
         state.held = false;
@@ -82,7 +82,7 @@ impl Turns {
         }
     }
 
-    /// Takes a step, when it is this party's turn.
+    /// Waits for this party's turn, and records a step.
     pub async fn pass(&self, party: usize, step: impl Into<Step>) {
         let turn = {
             let mut state = self.state();
@@ -97,7 +97,7 @@ impl Turns {
         let _ = turn.await; // gone is released
     }
 
-    /// Lets a party take its next step. `false` when it waits for none: it is done, or waits for something else.
+    /// Lets a party take its next step. Returns `false` if the party is not waiting for a turn.
     pub fn next(&self, party: usize) -> bool {
         let mut state = self.state();
         while let Some(step) = state.waiting.get_mut(&party).and_then(VecDeque::pop_front) {
@@ -109,7 +109,7 @@ impl Turns {
         false
     }
 
-    /// Returns when nothing goes on but what waits for its turn, or for time to pass.
+    /// Waits until every task is waiting for its turn or for a timer.
     pub async fn rest(&self) {
         sleep(INSTANT).await;
     }

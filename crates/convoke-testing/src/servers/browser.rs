@@ -29,7 +29,7 @@ const WIDTHS: [u32; 2] = [390, 1440];
 /// The variable that names a folder for pictures.
 const SCREENSHOTS: &str = "SCREENSHOTS";
 
-/// A Chromium without a window, which a test uses as a person does. `scripts/get-servers.sh browser` fetches it.
+/// A headless Chromium for UI tests. `scripts/get-servers.sh browser` installs it.
 #[derive(Debug)]
 pub struct Browser {
     driver: ServerInstance,
@@ -43,11 +43,10 @@ impl Browser {
     /// The Enter key, for [`press`](Self::press).
     pub const ENTER: char = '\u{e007}';
 
-    /// Starts a browser. `None` after a printed line when there is none.
+    /// Starts a browser. If none is installed, it prints a notice and returns `None`.
     ///
     /// # Panics
-    ///
-    /// Panics when there is none although servers are required, and when it does not come up.
+    /// Panics if the browser fails to start, or if it is missing and servers are required.
     pub async fn start_or_skip(test: &str) -> Option<Self> {
         skip::started_or_skipped(test, Self::start().await)
     }
@@ -93,11 +92,10 @@ impl Browser {
         self.ask("/execute/sync", &json!({ "script": script, "args": [] })).await.expect("the script runs")
     }
 
-    /// Waits until the text of an element has this in it.
+    /// Waits until an element's text contains `text`.
     ///
     /// # Panics
-    ///
-    /// Panics when it does not come.
+    /// Panics if the text does not appear.
     pub async fn says(&self, id: &str, text: &str) {
         let script = format!("return document.getElementById({})?.innerText", json!(id));
         eventually_within(WITHIN, text, async || {
@@ -107,11 +105,10 @@ impl Browser {
         .await;
     }
 
-    /// Presses a key, and lets it go.
+    /// Presses and releases a key.
     ///
     /// # Panics
-    ///
-    /// Panics when the browser is gone.
+    /// Panics if the browser has exited.
     pub async fn press(&self, key: char) {
         let turn = |kind: &str| json!({ "type": kind, "value": key });
         let keyboard =
@@ -122,18 +119,17 @@ impl Browser {
     /// Calls a method of Chromium's DevTools protocol.
     ///
     /// # Panics
-    ///
-    /// Panics when Chromium refuses it.
+    /// Panics if Chromium returns an error.
     pub async fn devtools(&self, method: &str, parameters: Value) -> Value {
         let call = json!({ "cmd": method, "params": parameters });
         self.ask("/goog/cdp/execute", &call).await.unwrap_or_else(|error| panic!("{method}: {error}"))
     }
 
-    /// Looks at the page on a phone and on a desk, light and dark. `SCREENSHOTS` names a folder for a picture of each.
+    /// Runs `check` at phone and desktop sizes, in light and dark mode. If `SCREENSHOTS` names a directory,
+    /// it saves a screenshot of each.
     ///
     /// # Panics
-    ///
-    /// Panics when the page scrolls sideways, and when a picture cannot be written.
+    /// Panics if the page scrolls horizontally or a screenshot cannot be written.
     pub async fn look(&self, name: &str, check: impl AsyncFn(&str)) {
         for width in WIDTHS {
             for scheme in ["light", "dark"] {
@@ -160,11 +156,10 @@ impl Browser {
         std::fs::write(file, picture).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
     }
 
-    /// Returns what axe finds wrong for people with impairments, each with its elements.
+    /// Returns the accessibility violations that axe finds, each with its elements.
     ///
     /// # Panics
-    ///
-    /// Panics when axe is not in `target/tools`, where `scripts/get-servers.sh browser` puts it.
+    /// Panics if axe is not in `target/tools`, where `scripts/get-servers.sh browser` installs it.
     pub async fn barriers(&self) -> Vec<String> {
         let axe = binary::directories().into_iter().map(|directory| directory.join("axe.min.js"));
         let axe: PathBuf =
@@ -179,11 +174,11 @@ impl Browser {
         serde_json::from_value(found.await).expect("axe tells a list")
     }
 
-    /// Returns errors on the console since the last call, and what the page loaded from elsewhere.
+    /// Returns the console errors since the last call, and any resources that the page loaded from other
+    /// origins.
     ///
     /// # Panics
-    ///
-    /// Panics when the browser is gone.
+    /// Panics if the browser has exited.
     pub async fn complaints(&self) -> Vec<Value> {
         let elsewhere = "return performance.getEntriesByType('resource').map(entry => entry.name) \
                          .filter(name => new URL(name).origin !== location.origin)";

@@ -8,20 +8,20 @@ use tempfile::TempDir;
 use super::error::Error;
 use super::instance::{new_directory, write};
 
-/// A certificate authority of this test's own, with one server and one client certificate.
+/// A temporary certificate authority, with one server certificate and one client certificate.
 ///
-/// The server's is good for `localhost` and `127.0.0.1`. The files are removed with the value.
+/// The server certificate is valid for `localhost` and `127.0.0.1`. The files are deleted when the value is
+/// dropped.
 #[derive(Debug)]
 pub struct Certificates {
     directory: TempDir,
 }
 
 impl Certificates {
-    /// Makes new keys and writes the PEM files.
+    /// Generates new keys and writes the PEM files.
     ///
     /// # Errors
-    ///
-    /// [`Failed`](super::ErrorKind::Failed) when the keys or the files cannot be made.
+    /// Returns [`Failed`](super::ErrorKind::Failed) if the keys or files cannot be created.
     pub fn generate() -> Result<Self, Error> {
         let directory = new_directory()?;
         let refused = |error: rcgen::Error| Error::failed(format!("no certificates: {error}"));
@@ -75,7 +75,7 @@ impl Certificates {
         self.file("client.key")
     }
 
-    /// The directory all files lie in.
+    /// The directory that contains all the files.
     #[must_use]
     pub fn directory(&self) -> &Path {
         self.directory.path()

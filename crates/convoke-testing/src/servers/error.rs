@@ -7,28 +7,28 @@ pub struct Error {
     message: String,
 }
 
-/// The kind of an error, for callers that branch on it.
+/// The kind of an [`Error`](struct@Error).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// This machine has no such program, or only one that is too old.
+    /// The executable is not installed, or is too old.
     Missing,
-    /// The program is there, and did not come up.
+    /// The executable is installed, but failed to start.
     Failed,
 }
 
 impl Error {
-    /// The program is missing on this machine, or too old: a sentence for a person.
+    /// Creates an error for an executable that is missing or too old.
     pub fn missing(message: impl Into<String>) -> Self {
         Self { kind: ErrorKind::Missing, message: message.into() }
     }
 
-    /// The program is there and did not come up: why, for a person.
+    /// Creates an error for an executable that failed to start.
     pub fn failed(message: impl Into<String>) -> Self {
         Self { kind: ErrorKind::Failed, message: message.into() }
     }
 
-    /// Whether the program is missing or did not come up.
+    /// Returns the kind of this error.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         self.kind

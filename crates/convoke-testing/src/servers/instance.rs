@@ -22,7 +22,7 @@ const PROBE_EVERY: Duration = Duration::from_millis(10);
 /// The number of times that a start is tried on another port when somebody else was faster on the one we found free.
 const STARTS_MAX: u32 = 5;
 
-/// A server process of this test's own, whatever it serves.
+/// A test's server process, of any kind.
 #[derive(Debug)]
 pub struct ServerInstance {
     program: PathBuf,
@@ -93,7 +93,7 @@ impl ServerInstance {
         Err(if taken { StartFailure::PortTaken(error) } else { StartFailure::Failed(error) })
     }
 
-    /// The port it listens on; kept over restarts.
+    /// The port that the server listens on. It stays the same across restarts.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.port
@@ -105,43 +105,41 @@ impl ServerInstance {
         self.process().id()
     }
 
-    /// The resident memory of the server, in bytes.
+    /// Returns the server's resident memory, in bytes.
     ///
     /// # Panics
-    ///
-    /// Panics when it does not run.
+    /// Panics if the server is not running.
     #[must_use]
     #[track_caller]
     pub fn rss_bytes(&self) -> u64 {
         resident_bytes(self.pid())
     }
 
-    /// The lines that it wrote last, to be printed after a failure.
+    /// Returns the last lines of the server's log, for failure messages.
     #[must_use]
     pub fn log_tail(&self) -> String {
         self.process().log_tail()
     }
 
-    /// Stops it with SIGSTOP: connections stay open, and nothing answers.
+    /// Pauses the server with SIGSTOP. Its connections stay open, but it does not respond.
     pub fn pause(&self) {
         self.process().stop();
     }
 
-    /// Lets it go on after [`pause`](Self::pause).
+    /// Resumes the server after [`pause`](Self::pause).
     pub fn resume(&self) {
         self.process().resume();
     }
 
-    /// Ends it with SIGKILL, and returns when it is gone.
+    /// Kills the server with SIGKILL, and waits for it to exit.
     pub fn kill(&self) {
         self.process().kill();
     }
 
-    /// Asks it to end with SIGTERM, and returns when it is gone.
+    /// Stops the server with SIGTERM, and waits for it to exit.
     ///
     /// # Errors
-    ///
-    /// [`Failed`](super::ErrorKind::Failed) when it does not end.
+    /// Returns [`Failed`](super::ErrorKind::Failed) if it does not exit.
     pub async fn stop(&self) -> Result<(), Error> {
         self.stop_with(Signal::TERM).await
     }

@@ -31,19 +31,20 @@ const NGINX_DIRECTORIES: &str = "http {
     uwsgi_temp_path uwsgi;
     scgi_temp_path scgi;";
 
-/// A `haproxy` or `nginx` of this test's own.
+/// A private `haproxy` or `nginx` process for one test.
 #[derive(Debug)]
 pub struct LoadBalancer {
     instance: ServerInstance,
 }
 
 impl LoadBalancer {
-    /// Starts `haproxy` with a whole configuration, in which `{port}` stands for the loopback port it is to listen on.
-    /// `None` after a printed line when the program is missing.
+    /// Starts `haproxy` with a complete configuration, in which `{port}` is replaced by the loopback port to
+    /// listen on.
+    ///
+    /// If the executable is missing, it prints a notice and returns `None`.
     ///
     /// # Panics
-    ///
-    /// Panics when the program is missing although servers are required, and when it does not come up.
+    /// Panics if the server fails to start, or if it is missing and servers are required.
     pub async fn haproxy_or_skip(test: &str, config: &str) -> Option<Self> {
         skip::started_or_skipped(test, Self::start(&binary::HAPROXY, HAPROXY, config).await)
     }
@@ -51,8 +52,7 @@ impl LoadBalancer {
     /// Starts `nginx`, like [`haproxy_or_skip`](Self::haproxy_or_skip).
     ///
     /// # Panics
-    ///
-    /// Panics when the program is missing although servers are required, and when it does not come up.
+    /// Panics if the server fails to start, or if it is missing and servers are required.
     pub async fn nginx_or_skip(test: &str, config: &str) -> Option<Self> {
         let config = config.replacen("http {", NGINX_DIRECTORIES, 1);
         skip::started_or_skipped(test, Self::start(&binary::NGINX, NGINX, &config).await)

@@ -16,7 +16,7 @@ const INFO_BYTES_MAX: u64 = 64 * 1024;
 /// Where it keeps its streams, in its directory.
 const STORE: &str = "store";
 
-/// A `nats-server` of this test's own, with JetStream and a store that is removed with it.
+/// A private `nats-server` for one test, with JetStream and a temporary store.
 #[derive(Debug)]
 pub struct NatsServer {
     instance: ServerInstance,
@@ -36,26 +36,24 @@ pub struct NatsBuilder {
 }
 
 impl NatsServer {
-    /// Starts a server without authentication, with JetStream on.
+    /// Starts a server with JetStream and without authentication.
     ///
     /// # Errors
-    ///
-    /// [`Missing`](super::ErrorKind::Missing) when there is no program that is new enough, and
-    /// [`Failed`](super::ErrorKind::Failed) when it does not come up.
+    /// Returns [`Missing`](super::ErrorKind::Missing) if no recent enough executable is installed, or
+    /// [`Failed`](super::ErrorKind::Failed) if it does not start.
     pub async fn start() -> Result<Self, Error> {
         Self::builder().start().await
     }
 
-    /// Like [`start`](Self::start), and `None` after a printed line when the program is missing.
+    /// Like [`start`](Self::start), but prints a notice and returns `None` if the executable is missing.
     ///
     /// # Panics
-    ///
-    /// Panics when the program is missing although servers are required, and when it does not come up.
+    /// Panics if the server fails to start, or if it is missing and servers are required.
     pub async fn start_or_skip(test: &str) -> Option<Self> {
         Self::builder().start_or_skip(test).await
     }
 
-    /// A server with credentials, TLS or settings of its own.
+    /// Returns a builder for a server with credentials, TLS or custom settings.
     pub fn builder() -> NatsBuilder {
         let (authorization, config, files) = (Vec::new(), String::new(), Vec::new());
         NatsBuilder { authorization, config, files, tls: None, jetstream: true }
@@ -74,31 +72,28 @@ impl NatsServer {
         &self.name
     }
 
-    /// Ends it like [`kill`](ServerInstance::kill), and removes all that it kept: [`restart`](Self::restart) begins
-    /// with nothing.
+    /// Kills the server like [`kill`](ServerInstance::kill) and deletes its data, so that
+    /// [`restart`](Self::restart) starts empty.
     ///
     /// # Errors
-    ///
-    /// [`Failed`](super::ErrorKind::Failed) when its files stay.
+    /// Returns [`Failed`](super::ErrorKind::Failed) if the data cannot be deleted.
     pub fn erase(&self) -> Result<(), Error> {
         self.kill();
         self.instance.remove(STORE)
     }
 
-    /// Writes one of the files that its configuration includes, and has it read all of them again.
+    /// Writes a file that the server's configuration includes, and reloads the configuration.
     ///
     /// # Errors
-    ///
-    /// [`Failed`](super::ErrorKind::Failed) when the file cannot be written.
+    /// Returns [`Failed`](super::ErrorKind::Failed) if the file cannot be written.
     pub fn reload(&self, name: &str, text: &str) -> Result<(), Error> {
         self.instance.reload(name, text)
     }
 
-    /// Starts it again on the same port with the same store, after killing it if it still runs.
+    /// Restarts the server with the same port and data. If it is still running, it is killed first.
     ///
     /// # Errors
-    ///
-    /// [`Failed`](super::ErrorKind::Failed) when it does not come up.
+    /// Returns [`Failed`](super::ErrorKind::Failed) if it does not start.
     pub async fn restart(&self) -> Result<(), Error> {
         self.instance.relaunch()?;
         self.until_ready().await.map_err(StartFailure::into_error)
@@ -117,65 +112,64 @@ impl Deref for NatsServer {
 }
 
 impl NatsBuilder {
-    /// Lets in `user` with `password`, and nobody without credentials. May be given several times.
+    /// Adds a user with a password, and rejects anonymous clients. You can call it several times.
     pub fn auth_user(mut self, user: &str, password: &str) -> Self {
         self.authorization.push(format!("{{ user: {}, password: {} }}", quoted(user), quoted(password)));
         self
     }
 
-    /// Lets in whoever signs with the nkey of which `public` is the public half.
+    /// Accepts clients that authenticate with the NKey whose public key is `public`.
     pub fn nkey(mut self, public: &str) -> Self {
         self.authorization.push(format!("{{ nkey: {} }}", quoted(public)));
         self
     }
 
-    /// Lets in whoever knows the token. The server allows no users beside it.
+    /// Accepts clients with this token. NATS does not allow users in addition to a token.
     pub fn token(self, token: &str) -> Self {
         let line = format!("authorization {{ token: {} }}", quoted(token));
         self.config_text(&line)
     }
 
-    /// Adds lines in the server's own configuration language.
+    /// Adds lines to the server's configuration file.
     pub fn config_text(mut self, text: &str) -> Self {
         self.config.push_str(text);
         self.config.push('\n');
         self
     }
 
-    /// Puts a file beside its configuration, which may `include` it by this name.
+    /// Adds a file next to the configuration file, which can `include` it by this name.
     pub fn file(mut self, name: &str, text: &str) -> Self {
         self.files.push((name.to_owned(), text.to_owned()));
         self
     }
 
-    /// Speaks TLS with these files. With `verify`, clients need a certificate of the same authority.
+    /// Enables TLS with these certificates. With `verify`, clients need a certificate from the same
+    /// authority.
     pub fn tls(mut self, certificates: &Certificates, verify: bool) -> Self {
         self.tls = Some(TlsFiles::of(certificates, verify));
         self
     }
 
-    /// Core NATS alone.
+    /// Disables JetStream.
     pub fn no_jetstream(mut self) -> Self {
         self.jetstream = false;
         self
     }
 
-    /// Starts it, and returns when it greets.
+    /// Starts the server and waits until it responds.
     ///
     /// # Errors
-    ///
-    /// [`Missing`](super::ErrorKind::Missing) when there is no program that is new enough, and
-    /// [`Failed`](super::ErrorKind::Failed) when it does not come up.
+    /// Returns [`Missing`](super::ErrorKind::Missing) if no recent enough executable is installed, or
+    /// [`Failed`](super::ErrorKind::Failed) if it does not start.
     pub async fn start(self) -> Result<NatsServer, Error> {
         let program = binary::locate(&binary::NATS)?;
         on_a_free_port(|port| self.start_on(port, program.clone())).await
     }
 
-    /// Like [`start`](Self::start), and `None` after a printed line when the program is missing.
+    /// Like [`start`](Self::start), but prints a notice and returns `None` if the executable is missing.
     ///
     /// # Panics
-    ///
-    /// Panics when the program is missing although servers are required, and when it does not come up.
+    /// Panics if the server fails to start, or if it is missing and servers are required.
     pub async fn start_or_skip(self, test: &str) -> Option<NatsServer> {
         skip::started_or_skipped(test, self.start().await)
     }

@@ -16,12 +16,13 @@ const TRIES_MAX: u32 = 100;
 /// is taken, while TCP can use it; and it goes with the process.
 static TAKEN: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
 
-/// A loopback port on which nobody listens, which no outgoing connection takes, and which no other call gives out while this
-/// process lives. A program that does not ask here may still take it, so whoever starts a server tries again.
+/// Reserves a free loopback port.
+///
+/// Outgoing connections do not use this port, and no other call returns it while this process is running. An
+/// unrelated program can still take it, so retry if your server fails to bind.
 ///
 /// # Errors
-///
-/// When none is found.
+/// Returns an error if no port is free.
 pub fn free() -> Result<u16, Error> {
     (0..TRIES_MAX).map(|_| random()).find(|&port| take(port)).ok_or_else(|| {
         Error::failed(format!("no free port in {TRIES_MAX} tries between {LOWEST} and {HIGHEST}"))

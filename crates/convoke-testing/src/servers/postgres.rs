@@ -13,9 +13,10 @@ mod template;
 /// The user and the group `nobody`.
 const NOBODY: u32 = 65534;
 
-/// A `postgres` of this test's own, with an empty database `convoke` that belongs to the user `convoke`.
+/// A private `postgres` server for one test, with an empty database `convoke` owned by the user `convoke`.
 ///
-/// It writes as safely as any Postgres does; [`option("fsync", "off")`](PostgresBuilder::option) makes it faster.
+/// It uses Postgres's normal durability settings. For speed, set
+/// [`option("fsync", "off")`](PostgresBuilder::option).
 #[derive(Debug)]
 pub struct PostgresServer {
     instance: ServerInstance,
@@ -30,26 +31,24 @@ pub struct PostgresBuilder {
 }
 
 impl PostgresServer {
-    /// Starts a server that lets in everybody on this machine.
+    /// Starts a server that trusts all local connections.
     ///
     /// # Errors
-    ///
-    /// [`Missing`](super::ErrorKind::Missing) when there is no program that is new enough, and
-    /// [`Failed`](super::ErrorKind::Failed) when it does not come up.
+    /// Returns [`Missing`](super::ErrorKind::Missing) if no recent enough executable is installed, or
+    /// [`Failed`](super::ErrorKind::Failed) if it does not start.
     pub async fn start() -> Result<Self, Error> {
         Self::builder().start().await
     }
 
-    /// Like [`start`](Self::start), and `None` after a printed line when the program is missing.
+    /// Like [`start`](Self::start), but prints a notice and returns `None` if the executable is missing.
     ///
     /// # Panics
-    ///
-    /// Panics when the program is missing although servers are required, and when it does not come up.
+    /// Panics if the server fails to start, or if it is missing and servers are required.
     pub async fn start_or_skip(test: &str) -> Option<Self> {
         Self::builder().start_or_skip(test).await
     }
 
-    /// A server with settings of its own.
+    /// Returns a builder for a server with custom settings.
     pub fn builder() -> PostgresBuilder {
         PostgresBuilder { options: Vec::new() }
     }
@@ -60,21 +59,19 @@ impl PostgresServer {
         format!("postgres://convoke@127.0.0.1:{}/convoke", self.port())
     }
 
-    /// Starts it again on the same port with the same data, after killing it if it still runs.
+    /// Restarts the server with the same port and data. If it is still running, it is killed first.
     ///
     /// # Errors
-    ///
-    /// [`Failed`](super::ErrorKind::Failed) when it does not come up.
+    /// Returns [`Failed`](super::ErrorKind::Failed) if it does not start.
     pub async fn restart(&self) -> Result<(), Error> {
         self.instance.relaunch()?;
         self.until_ready().await.map_err(StartFailure::into_error)
     }
 
-    /// Has it end its connections and write everything down, and returns when it is gone.
+    /// Shuts the server down cleanly, closing its connections, and waits for it to exit.
     ///
     /// # Errors
-    ///
-    /// [`Failed`](super::ErrorKind::Failed) when it does not end.
+    /// Returns [`Failed`](super::ErrorKind::Failed) if it does not exit.
     pub async fn stop(&self) -> Result<(), Error> {
         // After SIGTERM it would wait for its clients to leave.
         self.instance.stop_with(Signal::INT).await
@@ -100,28 +97,26 @@ impl Drop for PostgresServer {
 }
 
 impl PostgresBuilder {
-    /// Sets what a line of `postgresql.conf` would, as in `option("max_connections", "20")`.
+    /// Sets a `postgresql.conf` option, as in `option("max_connections", "20")`.
     pub fn option(mut self, name: &str, value: &str) -> Self {
         self.options.extend(["-c".into(), format!("{name}={value}")]);
         self
     }
 
-    /// Starts it, and returns when it answers.
+    /// Starts the server and waits until it responds.
     ///
     /// # Errors
-    ///
-    /// [`Missing`](super::ErrorKind::Missing) when there is no program that is new enough, and
-    /// [`Failed`](super::ErrorKind::Failed) when it does not come up.
+    /// Returns [`Missing`](super::ErrorKind::Missing) if no recent enough executable is installed, or
+    /// [`Failed`](super::ErrorKind::Failed) if it does not start.
     pub async fn start(self) -> Result<PostgresServer, Error> {
         let program = binary::locate(&binary::POSTGRES)?;
         on_a_free_port(|port| self.start_on(port, program.clone())).await
     }
 
-    /// Like [`start`](Self::start), and `None` after a printed line when the program is missing.
+    /// Like [`start`](Self::start), but prints a notice and returns `None` if the executable is missing.
     ///
     /// # Panics
-    ///
-    /// Panics when the program is missing although servers are required, and when it does not come up.
+    /// Panics if the server fails to start, or if it is missing and servers are required.
     pub async fn start_or_skip(self, test: &str) -> Option<PostgresServer> {
         skip::started_or_skipped(test, self.start().await)
     }

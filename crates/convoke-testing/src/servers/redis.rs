@@ -9,7 +9,7 @@ use super::{Certificates, TlsFiles, binary, port, skip};
 mod control;
 use control::ControlSocket;
 
-/// A `redis-server` of this test's own.
+/// A private `redis-server` for one test.
 #[derive(Debug)]
 pub struct RedisServer {
     instance: ServerInstance,
@@ -30,26 +30,24 @@ pub struct RedisBuilder {
 }
 
 impl RedisServer {
-    /// Starts a server without authentication that keeps nothing on disk.
+    /// Starts a server without authentication or persistence.
     ///
     /// # Errors
-    ///
-    /// [`Missing`](super::ErrorKind::Missing) when there is no program that is new enough, and
-    /// [`Failed`](super::ErrorKind::Failed) when it does not come up.
+    /// Returns [`Missing`](super::ErrorKind::Missing) if no recent enough executable is installed, or
+    /// [`Failed`](super::ErrorKind::Failed) if it does not start.
     pub async fn start() -> Result<Self, Error> {
         Self::builder().start().await
     }
 
-    /// Like [`start`](Self::start), and `None` after a printed line when the program is missing.
+    /// Like [`start`](Self::start), but prints a notice and returns `None` if the executable is missing.
     ///
     /// # Panics
-    ///
-    /// Panics when the program is missing although servers are required, and when it does not come up.
+    /// Panics if the server fails to start, or if it is missing and servers are required.
     pub async fn start_or_skip(test: &str) -> Option<Self> {
         Self::builder().start_or_skip(test).await
     }
 
-    /// A server with users, TLS, a log on disk, or in cluster mode.
+    /// Returns a builder for a server with users, TLS, persistence or cluster mode.
     pub fn builder() -> RedisBuilder {
         RedisBuilder { user: None, tls: None, append_only: false, cluster: false, options: String::new() }
     }
@@ -60,7 +58,7 @@ impl RedisServer {
         format!("{}://127.0.0.1:{}", self.scheme(), self.port())
     }
 
-    /// The same with credentials in it. They are taken as they are, so keep them to letters and digits.
+    /// Returns the URL with credentials. They are not escaped, so use only letters and digits.
     #[must_use]
     pub fn url_as(&self, user: &str, password: &str) -> String {
         format!("{}://{user}:{password}@127.0.0.1:{}", self.scheme(), self.port())
@@ -70,24 +68,22 @@ impl RedisServer {
         if self.tls { "rediss" } else { "redis" }
     }
 
-    /// Starts it again on the same port in the same directory, after killing it if it still runs.
+    /// Restarts the server with the same port and directory. If it is still running, it is killed first.
     ///
-    /// Without [`append_only`](RedisBuilder::append_only) it comes back empty.
+    /// Without [`append_only`](RedisBuilder::append_only), it restarts empty.
     ///
     /// # Errors
-    ///
-    /// [`Failed`](super::ErrorKind::Failed) when it does not come up.
+    /// Returns [`Failed`](super::ErrorKind::Failed) if it does not start.
     pub async fn restart(&self) -> Result<(), Error> {
         self.instance.relaunch()?;
         self.until_ready().await.map_err(StartFailure::into_error)
     }
 
-    /// Runs one command over the server's own socket, which no proxy or TLS set-up stands in front of, and returns
-    /// the raw reply.
+    /// Runs one command directly on the server's socket, bypassing any proxy or TLS, and returns the raw
+    /// reply.
     ///
     /// # Errors
-    ///
-    /// [`Failed`](super::ErrorKind::Failed) when it does not answer within five seconds.
+    /// Returns [`Failed`](super::ErrorKind::Failed) if the server does not respond within five seconds.
     pub async fn ask(&self, command: &str) -> Result<String, Error> {
         self.control.ask(command).await
     }
@@ -108,30 +104,31 @@ impl Deref for RedisServer {
 }
 
 impl RedisBuilder {
-    /// Lets in `user` with `password`, with every right, and nobody else.
+    /// Adds a user with all permissions, and rejects all other clients.
     pub fn acl_user(mut self, user: &str, password: &str) -> Self {
         self.user = Some((user.into(), password.into()));
         self
     }
 
-    /// Lets in whoever knows the password (`requirepass`).
+    /// Requires this password (`requirepass`).
     pub fn password(self, password: &str) -> Self {
         self.acl_user("default", password)
     }
 
-    /// Speaks TLS with these files. With `verify`, clients need a certificate of the same authority.
+    /// Enables TLS with these certificates. With `verify`, clients need a certificate from the same
+    /// authority.
     pub fn tls(mut self, certificates: &Certificates, verify: bool) -> Self {
         self.tls = Some(TlsFiles::of(certificates, verify));
         self
     }
 
-    /// Keeps a log on disk, so that a restart finds what was there.
+    /// Enables the append-only file, so that data survives a restart.
     pub fn append_only(mut self) -> Self {
         self.append_only = true;
         self
     }
 
-    /// One node in cluster mode that owns all 16384 slots.
+    /// Runs a single node in cluster mode that owns all 16384 slots.
     pub fn cluster(mut self) -> Self {
         self.cluster = true;
         self
@@ -143,22 +140,20 @@ impl RedisBuilder {
         self
     }
 
-    /// Starts it, and returns when it answers.
+    /// Starts the server and waits until it responds.
     ///
     /// # Errors
-    ///
-    /// [`Missing`](super::ErrorKind::Missing) when there is no program that is new enough, and
-    /// [`Failed`](super::ErrorKind::Failed) when it does not come up.
+    /// Returns [`Missing`](super::ErrorKind::Missing) if no recent enough executable is installed, or
+    /// [`Failed`](super::ErrorKind::Failed) if it does not start.
     pub async fn start(self) -> Result<RedisServer, Error> {
         let program = binary::locate(&binary::REDIS)?;
         on_a_free_port(|port| self.start_on(port, program.clone())).await
     }
 
-    /// Like [`start`](Self::start), and `None` after a printed line when the program is missing.
+    /// Like [`start`](Self::start), but prints a notice and returns `None` if the executable is missing.
     ///
     /// # Panics
-    ///
-    /// Panics when the program is missing although servers are required, and when it does not come up.
+    /// Panics if the server fails to start, or if it is missing and servers are required.
     pub async fn start_or_skip(self, test: &str) -> Option<RedisServer> {
         skip::started_or_skipped(test, self.start().await)
     }

@@ -2,11 +2,11 @@
 
 use super::error::{Error, ErrorKind};
 
-/// The started server, or `None` after saying that `test` is skipped. For fixtures of your own.
+/// Returns the started server, or prints that `test` is skipped and returns `None`. Use it in custom
+/// fixtures.
 ///
 /// # Panics
-///
-/// Panics when the server was there and did not start, and when servers are required.
+/// Panics if the server failed to start, or if it is missing and servers are required.
 pub fn started_or_skipped<T>(test: &str, started: Result<T, Error>) -> Option<T> {
     decide(test, started, servers_required())
 }

@@ -10,9 +10,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::stream::{BoxWire, ConnectMembers};
 use crate::NodeId;
 
-/// The protocol to which a member asks an HTTP server to upgrade.
+/// The protocol name that a member sends in the HTTP `Upgrade` header.
 pub const PROTOCOL: &str = "convoke-raft";
-/// The path at which a member asks an HTTP server for an upgrade.
+/// The HTTP path at which a member requests an upgrade.
 pub const PATH: &str = "/convoke/raft";
 /// The head of the answer.
 const HEAD_BYTES_MAX: usize = 4 * 1024;

@@ -18,21 +18,21 @@ pub enum Change {
     Put {
         /// The key.
         key: Bytes,
-        /// The value that stands there now. Its version is the place of the change in the log.
+        /// The new value. Its version is the log index of the change.
         value: Value,
     },
     /// The key was deleted.
     Deleted {
         /// The key.
         key: Bytes,
-        /// The place of the change in the log.
+        /// The log index of the change.
         index: u64,
     },
-    /// The key's time was over.
+    /// The key's TTL expired.
     Expired {
         /// The key.
         key: Bytes,
-        /// The place in the log at which it was removed.
+        /// The log index at which the key was removed.
         index: u64,
     },
 }
@@ -45,7 +45,7 @@ impl Change {
         key
     }
 
-    /// The place of the change in the log.
+    /// The log index of the change.
     #[must_use]
     pub fn index(&self) -> u64 {
         match self {

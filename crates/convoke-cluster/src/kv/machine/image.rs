@@ -14,7 +14,7 @@ const VERSION: u8 = 1;
 /// The longest record: one key with its value, and their numbers.
 const RECORD_BYTES_MAX: usize = KEY_BYTES_MAX + VALUE_BYTES_MAX + 64;
 
-/// The store between two commands. Shares what it can with the store that goes on.
+/// A snapshot of the store between two commands. It shares memory with the live store where possible.
 #[derive(Debug)]
 pub struct Picture {
     entries: OrdMap<StoredKey, KvEntry>,

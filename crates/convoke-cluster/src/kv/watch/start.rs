@@ -10,10 +10,10 @@ use crate::{
     state::ReplicatedState,
 };
 
-/// A watch that begins when this is awaited: with the changes that come from then on, unless told otherwise.
+/// A watch that starts when you await it. By default it delivers only later changes.
 ///
 /// # Errors
-/// As for [`Get`](crate::kv::Get).
+/// The same as [`Get`](crate::kv::Get).
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is awaited"]
 pub struct StartWatch {
@@ -42,27 +42,30 @@ impl StartWatch {
         }
     }
 
-    /// Tells what is there first, in the order of the keys, as if it was written now. Nothing is missing between that
-    /// and the first change.
+    /// First delivers the existing entries as writes, in key order. There is no gap between them and the
+    /// first change.
     pub fn with_state(mut self) -> Self {
         self.from = WatchFrom::State;
         self
     }
 
-    /// Goes on behind a place in the log: the [`Change::index`](crate::kv::Change::index) of the last change that was
-    /// seen. When the node no longer has what followed, the first thing told is [`Lagged`].
+    /// Resumes after a log index. Pass the [`Change::index`](crate::kv::Change::index) of the last change
+    /// that you saw.
+    ///
+    /// If the node no longer has the following changes, the first item is [`Lagged`].
     pub fn after(mut self, index: u64) -> Self {
         self.from = WatchFrom::After(index);
         self
     }
 
-    /// Sets the consistency of this node's copy when the watch begins. Default: what was acknowledged before is there.
+    /// Sets the consistency of the local replica at the start of the watch. By default it includes all
+    /// previously acknowledged writes.
     pub fn consistency(mut self, consistency: Consistency) -> Self {
         self.consistency = consistency;
         self
     }
 
-    /// Sets the longest time that the start takes.
+    /// Sets the timeout for starting the watch.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self

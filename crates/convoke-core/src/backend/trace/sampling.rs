@@ -1,6 +1,7 @@
-//! Which of the traces that begin here are sampled, decided before a span is made.
+//! Sampling of new traces, decided before a span is created.
 //!
-//! An SDK makes a span to find out that nobody wants it, which costs more than all else that is traced or measured of a call.
+//! The SDK creates a span before it decides to discard it. That costs more than all other tracing and metrics
+//! for a call.
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use opentelemetry::{Context, trace::TraceContextExt as _};
@@ -12,14 +13,14 @@ const ALL: f64 = 4_294_967_296.0;
 /// Marks the context of a new trace that is sampled.
 struct Sampled;
 
-/// Samples this share of the traces that begin here, from 0 to 1. The SDK's sampler must then sample what
-/// [`begins_sampled`] says.
+/// Sets the fraction of new traces to sample, from 0 to 1. The SDK's sampler must then follow
+/// [`begins_sampled`].
 pub fn sample(share: f64) {
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is from 0 to 2^32")]
     SAMPLED.store((share.clamp(0.0, 1.0) * ALL) as u64, Ordering::Relaxed);
 }
 
-/// Returns `true` if a span under this context begins a trace that is sampled.
+/// Returns `true` if a span under this context starts a sampled trace.
 pub fn begins_sampled(parent: &Context) -> bool {
     parent.get::<Sampled>().is_some() && !parent.has_active_span()
 }
