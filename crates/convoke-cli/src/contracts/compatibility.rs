@@ -1,5 +1,4 @@
-//! Finds the changes of a schema that break those who send a message, or those who read it. Limits, such as a greatest length, are
-//! not compared.
+//! Finds schema changes that break a message's senders or readers, including tighter limits such as `maxLength`.
 use std::collections::HashSet;
 
 use convoke_core::{
