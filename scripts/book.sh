@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the book of docs/ into target/book. Fails on a relative link that leads nowhere, and on a page that docs/SUMMARY.md forgets.
-# mdBook is built into target/tools when there is none.
+# Also compares the guarantees and the reference tables with the code. mdBook is built into target/tools when there is none.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -8,6 +8,8 @@ readonly VERSION=0.5.4
 export PATH="$PATH:$PWD/target/tools/bin"
 command -v mdbook >/dev/null || cargo install --quiet --locked mdbook --version "$VERSION" --root target/tools
 
+scripts/book-tests.py
+scripts/book-reference.py
 mdbook build
 
 python3 - target/book <<'PYTHON'

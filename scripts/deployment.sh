@@ -44,13 +44,13 @@ quietly() {
     lines=$("$@" 2>&1) || { printf '%s\n' "$lines" >&2; return 1; }
 }
 
-# Writes the board's queries as rules, which promtool can check. It knows no metrics: a panel or an alert on a name that nobody
-# tells is valid, and stays silent for ever. So names are compared with the table in docs/operations.md.
+# Writes the board's queries as rules, which promtool can check. promtool accepts a panel or an alert on a metric that does not
+# exist, so metric names are compared with the reference. Every alert must also link to its own section of the runbook.
 queries() {
-    python3 - "$BOARD" "$PROMETHEUS/alerts.yaml" docs/operations.md <<'PYTHON'
+    python3 - "$BOARD" "$PROMETHEUS/alerts.yaml" docs/reference/metrics.md docs/operations/alerts.md <<'PYTHON'
 import json, pathlib, re, sys
 
-board, alerts, page = (pathlib.Path(name).read_text() for name in sys.argv[1:])
+board, alerts, page, runbook = (pathlib.Path(name).read_text() for name in sys.argv[1:])
 parsed = json.loads(board)
 variables = {variable["name"] for variable in parsed["templating"]["list"]}
 rules, wrong = [], []
@@ -64,11 +64,12 @@ for panel in parsed["panels"]:
 told = set(re.findall(r"^\| `(\w+)`", page, re.M))
 for name in sorted(set(re.findall(r"\b(?:convoke|http_server)_\w+", board + alerts))):
     if not {name, re.sub("_(bucket|sum|count)$", "", name)} & told:
-        wrong.append(f"docs/operations.md has no metric {name}")
-headings = {heading.lower() for heading in re.findall(r"^### (\w+)$", page, re.M)}
-for anchor in re.findall(r"operations\.md#(\w+)", alerts):
-    if anchor not in headings:
-        wrong.append(f"docs/operations.md has no heading {anchor}")
+        wrong.append(f"docs/reference/metrics.md has no metric {name}")
+for alert in re.findall(r"- alert: (\w+)", alerts):
+    if f"\n## {alert}\n" not in runbook:
+        wrong.append(f"docs/operations/alerts.md has no heading {alert}")
+    if f"runbook: docs/operations/alerts.md#{alert.lower()}\n" not in alerts:
+        wrong.append(f"the alert {alert} does not link to its section of docs/operations/alerts.md")
 if wrong:
     sys.exit("\n".join(wrong))
 print(json.dumps({"groups": [{"name": "board", "rules": rules}]}))

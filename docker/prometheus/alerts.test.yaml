@@ -1,4 +1,4 @@
-# Each alert has somebody it is about, and beside them somebody who is well.
+# Each test has a series that fires the alert and a healthy one that must not.
 rule_files: [alerts.yaml]
 evaluation_interval: 15s
 
@@ -15,9 +15,9 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: orders, handler: "Mailer::tell" }
             exp_annotations:
-              summary: "Mailer::tell gave up messages"
+              summary: "Mailer::tell has new dead letters"
               action: "convoke dead list --handler Mailer::tell"
-              runbook: docs/operations.md#messagesgivenup
+              runbook: docs/operations/alerts.md#messagesgivenup
       - { alertname: MessagesGivenUp, eval_time: 35m }
 
   - name: a known handler gives up another message
@@ -31,9 +31,32 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: orders, handler: "Mailer::tell" }
             exp_annotations:
-              summary: "Mailer::tell gave up messages"
+              summary: "Mailer::tell has new dead letters"
               action: "convoke dead list --handler Mailer::tell"
-              runbook: docs/operations.md#messagesgivenup
+              runbook: docs/operations/alerts.md#messagesgivenup
+
+  - name: a running node finds a gap, a new node starts with one, and a third has only an old one
+    interval: 1m
+    input_series:
+      - { series: 'convoke_event_gaps_total{job="orders",node="node1",subscription="group mail",kind="expired"}', values: "0x70 1x80" }
+      - { series: 'convoke_event_gaps_total{job="orders",node="node2",subscription="node handlers",kind="rewound"}', values: "_x70 1x80" }
+      - { series: 'convoke_event_gaps_total{job="orders",node="node3",subscription="views",kind="expired"}', values: "2x150" }
+    alert_rule_test:
+      - { alertname: EventGap, eval_time: 69m }
+      - alertname: EventGap
+        eval_time: 73m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: orders, subscription: group mail, kind: expired }
+            exp_annotations:
+              summary: "orders found a gap in the event stream (expired) for group mail"
+              action: "Read the error in the node's log for the affected events."
+              runbook: docs/operations/alerts.md#eventgap
+          - exp_labels: { severity: critical, job: orders, subscription: node handlers, kind: rewound }
+            exp_annotations:
+              summary: "orders found a gap in the event stream (rewound) for node handlers"
+              action: "Read the error in the node's log for the affected events."
+              runbook: docs/operations/alerts.md#eventgap
+      - { alertname: EventGap, eval_time: 140m }
 
   - name: a handler fails in a fifth of its runs, another one in a twentieth, a third refuses
     interval: 1m
@@ -50,9 +73,9 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: orders, handler: "Mailer::tell" }
             exp_annotations:
-              summary: "Mailer::tell fails in 20% of its runs"
+              summary: "Mailer::tell fails in 20% of its attempts"
               action: "Read the errors in the log lines that have handler=Mailer::tell."
-              runbook: docs/operations.md#handlerfails
+              runbook: docs/operations/alerts.md#handlerfails
 
   - name: a handler is always late, another one was once, when its node came back
     interval: 1m
@@ -68,9 +91,9 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: orders, handler: "Mailer::tell" }
             exp_annotations:
-              summary: "Mailer::tell is done with a message 45s after it was due"
-              action: "Start more nodes, unless what the handler calls is slow."
-              runbook: docs/operations.md#messageslate
+              summary: "Mailer::tell finishes messages 45s after they are due"
+              action: "Add nodes, unless a system that the handler calls is slow."
+              runbook: docs/operations/alerts.md#messageslate
 
   - name: messages pile up for one consumer, another one catches up, a third has few
     interval: 1m
@@ -86,9 +109,9 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: orders, consumer: mail }
             exp_annotations:
-              summary: "1250 messages wait for mail, and they do not get fewer"
-              action: "Look whether its handler is full (convoke_running, convoke_queued) or fails, then start more nodes."
-              runbook: docs/operations.md#messagespileup
+              summary: "1250 messages are waiting for mail, and the backlog is not shrinking"
+              action: "Check whether the handler is failing or saturated (convoke_running, convoke_queued), then add nodes."
+              runbook: docs/operations/alerts.md#messagespileup
 
   - name: one service's outbox stands still and holds what the broker refuses, another one's drains
     interval: 1m
@@ -106,16 +129,16 @@ tests:
             exp_annotations:
               summary: "The oldest message in the outbox of orders has waited for 5m 0s"
               action: "convoke doctor"
-              runbook: docs/operations.md#outboxstuck
+              runbook: docs/operations/alerts.md#outboxstuck
       - { alertname: OutboxRejected, eval_time: 3m }
       - alertname: OutboxRejected
         eval_time: 6m
         exp_alerts:
           - exp_labels: { severity: warning, job: orders }
             exp_annotations:
-              summary: "Messages in the outbox of orders that the broker will never take: 3"
+              summary: "Quarantined messages in the outbox of orders: 3"
               action: "convoke outbox list --service orders"
-              runbook: docs/operations.md#outboxrejected
+              runbook: docs/operations/alerts.md#outboxrejected
 
   - name: a node ends, another one goes on, and a target that never was a node does not answer
     interval: 1m
@@ -132,9 +155,9 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: orders, instance: "node1:5000" }
             exp_annotations:
-              summary: "node1:5000 of orders does not answer"
-              action: "Read its last log lines, and start it again under its id."
-              runbook: docs/operations.md#nodedown
+              summary: "node1:5000 of orders is unreachable"
+              action: "Read its last log lines, then restart it with the same node ID."
+              runbook: docs/operations/alerts.md#nodedown
 
   - name: two of three nodes lose Redis, and all have NATS
     interval: 1m
@@ -150,9 +173,9 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: orders, dependency: redis }
             exp_annotations:
-              summary: "orders is without redis on 2 of its nodes"
+              summary: "orders cannot use redis on 2 of its nodes"
               action: "convoke doctor"
-              runbook: docs/operations.md#dependencydown
+              runbook: docs/operations/alerts.md#dependencydown
 
   - name: one cluster loses its leader, another one keeps changing it, a third changes it once
     interval: 1m
@@ -170,8 +193,8 @@ tests:
           - exp_labels: { severity: critical, job: orders }
             exp_annotations:
               summary: "The cluster of orders has no leader"
-              action: "Start the members that are away, with their directories."
-              runbook: docs/operations.md#noleader
+              action: "Restart the members that are down, with their state directories."
+              runbook: docs/operations/alerts.md#noleader
       - { alertname: LeaderChanges, eval_time: 1m }
       - alertname: LeaderChanges
         eval_time: 10m
@@ -180,7 +203,7 @@ tests:
             exp_annotations:
               summary: "The leader of shop changes more than once a minute"
               action: "Choose a slower preset, or give the members faster disks: see convoke_cluster_sync_p99_seconds."
-              runbook: docs/operations.md#leaderchanges
+              runbook: docs/operations/alerts.md#leaderchanges
 
   - name: one node refuses work, another one none
     interval: 1m
@@ -194,6 +217,6 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: orders, node: node1, reason: overloaded }
             exp_annotations:
-              summary: "node1 refuses messages: overloaded"
-              action: "Look at /health of node1."
-              runbook: docs/operations.md#noderefuseswork
+              summary: "node1 is rejecting messages: overloaded"
+              action: "Check /health on node1."
+              runbook: docs/operations/alerts.md#noderefuseswork

@@ -1,10 +1,10 @@
-# What an operator is called for. docs/operations.md says of each alert what to do.
+# Alerts for Convoke services. The runbook is docs/operations/alerts.md.
 groups:
   - name: convoke
     rules:
       - alert: MessagesGivenUp
-        # A counter of a node that started lately may appear with a message in it. `increase` does not see that one, so a new
-        # counter counts as a whole.
+        # A new node's counter can be above zero at its first scrape. `increase` misses that, so a new series counts with its
+        # full value.
         expr: |
           sum by (job, handler) (
               (convoke_dead_letters_total unless convoke_dead_letters_total offset 10m)
@@ -13,9 +13,23 @@ groups:
           ) > 0
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.handler }} gave up messages"
+          summary: "{{ $labels.handler }} has new dead letters"
           action: "convoke dead list --handler {{ $labels.handler }}"
-          runbook: docs/operations.md#messagesgivenup
+          runbook: docs/operations/alerts.md#messagesgivenup
+
+      - alert: EventGap
+        # A node usually finds a gap while it starts, before its first scrape. So a new series counts with its full value.
+        expr: |
+          sum by (job, subscription, kind) (
+              (convoke_event_gaps_total unless convoke_event_gaps_total offset 1h)
+            or
+              increase(convoke_event_gaps_total[1h])
+          ) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} found a gap in the event stream ({{ $labels.kind }}) for {{ $labels.subscription }}"
+          action: "Read the error in the node's log for the affected events."
+          runbook: docs/operations/alerts.md#eventgap
 
       - alert: HandlerFails
         expr: |
@@ -25,12 +39,12 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.handler }} fails in {{ $value | humanizePercentage }} of its runs"
+          summary: "{{ $labels.handler }} fails in {{ $value | humanizePercentage }} of its attempts"
           action: "Read the errors in the log lines that have handler={{ $labels.handler }}."
-          runbook: docs/operations.md#handlerfails
+          runbook: docs/operations/alerts.md#handlerfails
 
       - alert: MessagesLate
-        # Longer than the 5 minutes of the average: a node that catches up after a restart calls nobody.
+        # `for` is longer than the 5-minute average, so a node that catches up after a restart does not fire the alert.
         expr: |
           sum by (job, handler) (rate(convoke_delivered_seconds_sum[5m]))
             / sum by (job, handler) (rate(convoke_delivered_seconds_count[5m]))
@@ -38,12 +52,12 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.handler }} is done with a message {{ $value | humanizeDuration }} after it was due"
-          action: "Start more nodes, unless what the handler calls is slow."
-          runbook: docs/operations.md#messageslate
+          summary: "{{ $labels.handler }} finishes messages {{ $value | humanizeDuration }} after they are due"
+          action: "Add nodes, unless a system that the handler calls is slow."
+          runbook: docs/operations/alerts.md#messageslate
 
       - alert: MessagesPileUp
-        # Each node tells the same number of a consumer that they share.
+        # Every node reports the same value for a shared consumer.
         expr: |
           max by (job, consumer) (convoke_waiting) > 100
             and
@@ -51,9 +65,9 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} messages wait for {{ $labels.consumer }}, and they do not get fewer"
-          action: "Look whether its handler is full (convoke_running, convoke_queued) or fails, then start more nodes."
-          runbook: docs/operations.md#messagespileup
+          summary: "{{ $value }} messages are waiting for {{ $labels.consumer }}, and the backlog is not shrinking"
+          action: "Check whether the handler is failing or saturated (convoke_running, convoke_queued), then add nodes."
+          runbook: docs/operations/alerts.md#messagespileup
 
       - alert: OutboxStuck
         expr: max by (job) (convoke_outbox_oldest_seconds) > 60
@@ -62,18 +76,18 @@ groups:
         annotations:
           summary: "The oldest message in the outbox of {{ $labels.job }} has waited for {{ $value | humanizeDuration }}"
           action: "convoke doctor"
-          runbook: docs/operations.md#outboxstuck
+          runbook: docs/operations/alerts.md#outboxstuck
 
       - alert: OutboxRejected
         expr: max by (job) (convoke_outbox_rejected) > 0
         labels: { severity: warning }
         annotations:
-          summary: "Messages in the outbox of {{ $labels.job }} that the broker will never take: {{ $value }}"
+          summary: "Quarantined messages in the outbox of {{ $labels.job }}: {{ $value }}"
           action: "convoke outbox list --service {{ $labels.job }}"
-          runbook: docs/operations.md#outboxrejected
+          runbook: docs/operations/alerts.md#outboxrejected
 
       - alert: NodeDown
-        # `up` is 0 for every target that does not answer. Those that told of Convoke within a day are nodes.
+        # `up` is 0 for every target that is unreachable. A target is a node if it reported Convoke metrics in the last day.
         expr: |
           up == 0
             and on (job, instance)
@@ -81,18 +95,18 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} of {{ $labels.job }} does not answer"
-          action: "Read its last log lines, and start it again under its id."
-          runbook: docs/operations.md#nodedown
+          summary: "{{ $labels.instance }} of {{ $labels.job }} is unreachable"
+          action: "Read its last log lines, then restart it with the same node ID."
+          runbook: docs/operations/alerts.md#nodedown
 
       - alert: DependencyDown
         expr: count by (job, dependency) (convoke_up == 0)
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.job }} is without {{ $labels.dependency }} on {{ $value }} of its nodes"
+          summary: "{{ $labels.job }} cannot use {{ $labels.dependency }} on {{ $value }} of its nodes"
           action: "convoke doctor"
-          runbook: docs/operations.md#dependencydown
+          runbook: docs/operations/alerts.md#dependencydown
 
       - alert: NoLeader
         expr: sum by (job) (convoke_cluster_leads) == 0
@@ -100,8 +114,8 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The cluster of {{ $labels.job }} has no leader"
-          action: "Start the members that are away, with their directories."
-          runbook: docs/operations.md#noleader
+          action: "Restart the members that are down, with their state directories."
+          runbook: docs/operations/alerts.md#noleader
 
       - alert: LeaderChanges
         expr: max by (job) (rate(convoke_cluster_leader_changes_total[5m])) * 60 > 1
@@ -110,13 +124,13 @@ groups:
         annotations:
           summary: "The leader of {{ $labels.job }} changes more than once a minute"
           action: "Choose a slower preset, or give the members faster disks: see convoke_cluster_sync_p99_seconds."
-          runbook: docs/operations.md#leaderchanges
+          runbook: docs/operations/alerts.md#leaderchanges
 
       - alert: NodeRefusesWork
         expr: sum by (job, node, reason) (rate(convoke_refused_total[2m])) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.node }} refuses messages: {{ $labels.reason }}"
-          action: "Look at /health of {{ $labels.node }}."
-          runbook: docs/operations.md#noderefuseswork
+          summary: "{{ $labels.node }} is rejecting messages: {{ $labels.reason }}"
+          action: "Check /health on {{ $labels.node }}."
+          runbook: docs/operations/alerts.md#noderefuseswork

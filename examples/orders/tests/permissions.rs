@@ -1,4 +1,4 @@
-//! Who may do what on NATS, by the configuration that `docs/security.md` shows.
+//! Who may do what on NATS, by the configuration that `docs/operations/security.md` shows.
 
 mod guarded;
 

@@ -1,6 +1,6 @@
-//! What `docs/cluster.md` must not forget.
+//! `docs/reference/settings.md` lists every key of the cluster's configuration.
 
-const BOOK: &str = include_str!("../../../../docs/cluster.md");
+const BOOK: &str = include_str!("../../../../docs/reference/settings.md");
 const KEYS: &str = include_str!("../../src/config/file.rs");
 
 #[test]
@@ -10,6 +10,7 @@ fn the_book_has_every_key_of_the_cluster() {
     let names: Vec<_> = fields.map(|(name, _)| name).filter(|name| !name.starts_with("#[")).collect();
     assert!(names.len() > 15, "{names:?}");
     for name in names {
-        assert!(BOOK.contains(&format!("`{name}`")), "`{name}` is missing");
+        let listed = ['`', '.'].iter().any(|end| BOOK.contains(&format!("`cluster.{name}{end}")));
+        assert!(listed, "`{name}` is missing");
     }
 }

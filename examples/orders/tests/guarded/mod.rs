@@ -1,4 +1,4 @@
-//! NATS as `docs/security.md` shows it. Whoever gives no credentials is the order system there: what it needs beyond the
+//! NATS as `docs/operations/security.md` shows it. Whoever gives no credentials is the order system there: what it needs beyond the
 //! printed permissions fails in every test that uses this.
 
 use convoke_testing::servers::{NatsBuilder, NatsServer};

@@ -159,7 +159,7 @@ impl Nodes {
         self.nodes[n] = Node::launch(self.directory.path(), arguments);
     }
 
-    /// In place of the first node: one that begins a new cluster with what these have, as `docs/cluster.md` writes it.
+    /// In place of the first node: one that begins a new cluster with what these have, as in `docs/operations/raft-cluster.md`.
     pub(crate) fn begin_again(&mut self, from: &[usize]) {
         let address = format!("127.0.0.1:{}", free_port().expect("a free port"));
         let folders: Vec<_> = from.iter().map(|n| format!("db/{}", n + 1)).collect();
