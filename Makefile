@@ -1,12 +1,14 @@
 # Convoke. `make` shows what there is.
 
-ALL := --workspace --all-targets --all-features
+# The programs in compat/ belong to a release: they are not linted or documented.
+CURRENT := --workspace --exclude compat-programs
+ALL := $(CURRENT) --all-targets --all-features
 # Without cargo-nextest the tests run under plain cargo.
 NEXTEST := $(shell cargo nextest --version >/dev/null 2>&1 && echo yes)
 
 THREE_NODES := start-cluster start-node1 start-node2 start-node3 clean
 
-.PHONY: $(THREE_NODES) help run demo test verify contracts instructions docs portable fix soak bench-quick bench
+.PHONY: $(THREE_NODES) help run demo test compat verify contracts instructions docs portable fix soak bench-quick bench
 
 help: ## Show this list
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):.*## (.*)/  \1\t\2/' | expand -t 16
@@ -34,13 +36,23 @@ else
 endif
 	cargo test --locked --workspace --all-features --doc
 
-verify: ## Check format, lints, docs, deployment, contracts, instructions, licences; writes nothing
+compat: ## Check that the programs and stored data of releases still work
+	scripts/get-servers.sh nats redis postgres
+	@# `--examples` selects the features of the tests, so Cargo reuses what `make test` compiled.
+	cargo build --locked --workspace --all-features --bins --examples
+	compat/run-programs.py; programs=$$?; compat/open-fixtures.py && exit $$programs
+
+verify: ## Check format, lints, docs, packages, deployment, contracts, instructions, licences; writes nothing
 	cargo fmt --all --check
+	scripts/lint-scripts.sh
 	cargo clippy --locked $(ALL) -- -D warnings
-	@# There are no examples: asked for them, Cargo takes the libraries that it has for the lints, and compiles no others.
-	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --all-features --no-deps --lib --bins --examples
+	@# With `--examples`, Cargo reuses the libraries that it checked for the lints.
+	RUSTDOCFLAGS="-D warnings" cargo doc --locked $(CURRENT) --all-features --no-deps --lib --bins --examples
 	cargo check --locked -p orders
 	cargo check --locked -p convoke --no-default-features
+	cargo package --quiet --locked --workspace --no-verify --allow-dirty
+	scripts/book-tests.py
+	scripts/book-reference.py
 	scripts/deployment.sh
 	scripts/contracts.sh
 	scripts/instructions.py

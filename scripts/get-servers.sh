@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Makes nats-server (2.12.3 or newer), redis-server (7.0 or newer), haproxy (2.2 or newer), nginx (1.20 or newer),
-# postgres (14 or newer), chromedriver, axe and packages of Python available to the tests, valgrind to `make verify`, and etcd
-# to the benchmarks.
+# postgres (14 or newer), chromedriver, axe and packages of Python available to the tests, valgrind and linters to `make verify`,
+# and etcd to the benchmarks.
 # What PATH has is taken when it is new enough; the rest goes into target/tools, where the tests look first.
-# Usage: scripts/get-servers.sh [nats] [redis] [haproxy] [nginx] [postgres] [browser] [python] [valgrind] [etcd]
+# Usage: scripts/get-servers.sh [nats] [redis] [haproxy] [nginx] [postgres] [browser] [python] [valgrind] [linters] [etcd]
 #        (what the tests use when none is named)
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -20,6 +20,21 @@ readonly NATS_SHA256=(
 # What the guide's program imports.
 readonly PYTHON_PACKAGES="nats-py==2.17.0 --hash=sha256:fc7d01f68957462220d6bdce310cad1707eeb5fbd369903d84217b18ea341c0e
 fastjsonschema==2.22.3 --hash=sha256:f670b443830b75aca3f00b75949efa20f4b2a80302ec7a21505c28dd54cffd43"
+readonly RUFF=0.17.8
+# The wheels for Linux and macOS, each on x86-64 and arm64.
+readonly RUFF_SHA256=(
+    c7bd5ecaa7d7546b337e0219be60a935b1bb9ef390fa337c7879b691bc022824
+    587f1062e2ad0edcee1531ec91658b4fc2380c3773c7ea94db4a4d9348002efe
+    2d0b10cb54b8b27767f1d1e4380be7073e35782706b8558b647f06d81769182b
+    c868910abb6414d441e2fd2107c26ab535f54989c9801db3779b15a4a35f92df
+)
+# Pure Python wheels, so one hash fits every machine. Later versions of mypy depend on compiled packages.
+readonly MYPY_PACKAGES="mypy==1.18.2 --hash=sha256:22a1748707dd62b58d2ae53562ffc4d7f8bcc727e8ac7cbc69c053ddc874d47e
+mypy_extensions==1.2.0 --hash=sha256:993e7a20aa5671eb41a7132cf555af30062da99729601601b9a8382b11cae768
+pathspec==1.1.1 --hash=sha256:a00ce642f577bf7f473932318056212bc4f8bfdf53128c78bbd5af0b9b20b189
+tomli==2.5.0 --hash=sha256:32a7b79ac57a2e83670ce329ccf675798bc5a2094783a63676866b70503f2e2b
+typing_extensions==4.16.0 --hash=sha256:481caa481374e813c1b176ada14e97f1f67a4539ce9cfeb3f350d78d6370c2e8"
+readonly SHELLCHECK_AT_LEAST=0.9.0
 readonly REDIS_AT_LEAST=7.0.0
 readonly HAPROXY_AT_LEAST=2.2.0
 readonly NGINX_AT_LEAST=1.20.0
@@ -165,26 +180,42 @@ get_axe() {
     rm -rf "$half"
 }
 
-# For the program in docs/guide/other-languages.md. The list that is kept beside the packages says which they are.
-get_python() {
-    local packages=$TOOLS/python half
-    if ! cmp -s "$packages/list" <<<"$PYTHON_PACKAGES"; then
+# python_packages <folder in target/tools> <requirements>: a copy of the requirements in the folder shows what is installed.
+python_packages() {
+    local packages=$TOOLS/$1 half
+    if ! cmp -s "$packages/list" <<<"$2"; then
         say "fetching packages of Python from PyPI"
         half=$(mktemp -d "$TOOLS/python.XXXXXX")
         python3 -m pip install --quiet --root-user-action ignore --disable-pip-version-check --no-deps --only-binary :all: --require-hashes \
-            -r <(echo "$PYTHON_PACKAGES") --target "$half" || die "the packages cannot be downloaded; python3 with pip is needed"
-        echo "$PYTHON_PACKAGES" >"$half/list"
+            -r <(echo "$2") --target "$half" || die "the packages cannot be downloaded; python3 with pip is needed"
+        echo "$2" >"$half/list"
         rm -rf "$packages"
         mv "$half" "$packages"
     fi
     say "packages of Python: $packages"
 }
 
+# For the Python client in the manual.
+get_python() { python_packages python "$PYTHON_PACKAGES"; }
+
+# For scripts/lint-scripts.sh.
+get_linters() {
+    if [ "$("$TOOLS/ruff" --version 2>/dev/null)" != "ruff $RUFF" ]; then
+        say "fetching ruff $RUFF from PyPI"
+        scripts/from-pypi.sh ruff ruff "$RUFF" "${RUFF_SHA256[@]}" || die "failed to download ruff $RUFF"
+    fi
+    python_packages mypy "$MYPY_PACKAGES"
+    found shellcheck "$SHELLCHECK_AT_LEAST" SHELLCHECK && return
+    local needed="install shellcheck $SHELLCHECK_AT_LEAST or newer and put it on PATH"
+    unpacked shellcheck usr/bin/shellcheck "$needed"
+    found shellcheck "$SHELLCHECK_AT_LEAST" SHELLCHECK || die "Debian's shellcheck is too old or does not run here; $needed"
+}
+
 mkdir -p "$TOOLS"
 [ $# -gt 0 ] || set -- nats redis haproxy nginx postgres browser python
 for name; do
     case $name in
-        nats | redis | haproxy | nginx | postgres | browser | python | valgrind | etcd) "get_$name" ;;
-        *) die "no such server: $name (nats, redis, haproxy, nginx, postgres, browser, python, valgrind, etcd)" ;;
+        nats | redis | haproxy | nginx | postgres | browser | python | valgrind | linters | etcd) "get_$name" ;;
+        *) die "no such server: $name (nats, redis, haproxy, nginx, postgres, browser, python, valgrind, linters, etcd)" ;;
     esac
 done

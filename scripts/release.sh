@@ -12,8 +12,8 @@ case "${1-}" in
     --dry-run) dry_run=yes ;;
     *) die "there is no option $1: it takes --dry-run or nothing" ;;
 esac
-# The example's packages need it as a package, and nobody else does.
-unpublished=warehouse-contracts
+# Examples and benchmarks depend on these, so they cannot have `publish = false`.
+unpublished=(--exclude warehouse-contracts --exclude three-nodes --exclude convoke-bench-driver)
 version=$(sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' Cargo.toml)
 [ -z "$(git status --porcelain)" ] || die "there are changes that are not committed"
 ! git rev-parse -q --verify "refs/tags/v$version" >/dev/null || die "v$version was released: raise the version in Cargo.toml"
@@ -22,11 +22,11 @@ if [ -z "$dry_run" ]; then
     make test verify portable
 fi
 # Each crate that is published is built from its package, beside the packages of the others.
-cargo publish --workspace --exclude "$unpublished" --locked --dry-run
+cargo publish --workspace "${unpublished[@]}" --locked --dry-run
 if [ -n "$dry_run" ]; then
     printf 'release: %s could be published\n' "$version"
     exit 0
 fi
-cargo publish --workspace --exclude "$unpublished" --locked
+cargo publish --workspace "${unpublished[@]}" --locked
 git tag -a "v$version" -m "Convoke $version"
 printf 'release: published %s; now push the tag v%s\n' "$version" "$version"
