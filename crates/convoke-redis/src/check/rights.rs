@@ -13,10 +13,24 @@ use crate::script::{LuaScript, ScriptCall};
 
 static RIGHTS: LazyLock<LuaScript> = LazyLock::new(|| LuaScript::new(include_str!("../lua/rights.lua")));
 
-/// The commands that our scripts, and we ourselves, run on our keys. A test holds it against the scripts.
-const ON_KEYS: [&str; 15] = [
-    "exists", "get", "hget", "hincrby", "hmget", "hset", "incr", "pexpire", "pttl", "set", "type", "xadd",
-    "xdel", "xlen", "xrange",
+/// The commands that Convoke runs on its keys, each with the least number of arguments after the key. A test compares the list with
+/// the scripts.
+const ON_KEYS: [(&str, u8); 15] = [
+    ("exists", 0),
+    ("get", 0),
+    ("hget", 1),
+    ("hincrby", 2),
+    ("hmget", 1),
+    ("hset", 2),
+    ("incr", 0),
+    ("pexpire", 1),
+    ("pttl", 0),
+    ("set", 1),
+    ("type", 0),
+    ("xadd", 3),
+    ("xdel", 1),
+    ("xlen", 0),
+    ("xrange", 2),
 ];
 
 /// Asks by a script, as claims and commits are made, and changes nothing. `None`: nothing is missing.
@@ -24,14 +38,13 @@ pub(crate) async fn missing(
     link: &WatchedConnection,
     keys: &StoreKeys,
 ) -> Result<Option<Finding>, StoreError> {
-    let key = keys.layout();
-    let call = ON_KEYS.into_iter().fold(RIGHTS.call(&[]).text(key), ScriptCall::text);
+    let call = probing(&RIGHTS, &keys.layout());
     let answer = link.repeated(RedisOperation::Script(&call)).await;
     let denied = match answer {
         Ok(answer) => Vec::from_redis_value(answer).map_err(|error| unexpected(error.to_string()))?,
         Err(error) => vec![denied_itself(&error).ok_or(error)?],
     };
-    if ON_KEYS.iter().all(|command| denied.iter().any(|denied| denied == command)) {
+    if ON_KEYS.iter().all(|(command, _)| denied.iter().any(|denied| denied == command)) {
         let begin = format!("{}:", keys.prefix());
         let found = format!("this user may not use the keys that begin with `{begin}`");
         return Ok(Some(Finding::error("redis", found).remedy(format!("allow `~{begin}*`"))));
@@ -41,6 +54,11 @@ pub(crate) async fn missing(
         Finding::error("redis", format!("this user may not run {}", denied.join(", ")))
             .remedy(format!("allow {}", allow.join(" ")))
     }))
+}
+
+fn probing<'a>(script: &'a LuaScript, key: &str) -> ScriptCall<'a> {
+    let call = script.call(&[]).text(key);
+    ON_KEYS.into_iter().fold(call, |call, (command, arguments)| call.text(command).text(arguments))
 }
 
 /// The command by which scripts are called, when that is refused already.
@@ -54,7 +72,37 @@ fn denied_itself(error: &StoreError) -> Option<String> {
 mod tests {
     use std::collections::BTreeSet;
 
-    use super::ON_KEYS;
+    use convoke_testing::servers::RedisServer;
+
+    use super::{LuaScript, ON_KEYS, probing};
+
+    /// Redis 8.6.2 and later reject a probe with the wrong number of arguments. Older versions do not, so this asks for the arity.
+    #[tokio::test]
+    async fn each_probe_has_the_arity_of_its_command() {
+        let Some(server) = RedisServer::start_or_skip("each_probe_has_the_arity_of_its_command").await else {
+            return;
+        };
+        let client = redis::Client::open(server.url()).expect("the URL is valid");
+        let mut connection = client.get_multiplexed_async_connection().await.expect("redis is up");
+        let recording = LuaScript::new(concat!(
+            "local probes, info = {}, function(name) return redis.call('COMMAND', 'INFO', name)[1] end
+            local redis = { acl_check_cmd = function(name, ...)
+              probes[#probes + 1] = { name, 1 + select('#', ...), info(name)[2] }
+              return true
+            end }
+            local function run()\n",
+            include_str!("../lua/rights.lua"),
+            "end run() return probes",
+        ));
+        let call = probing(&recording, "key").by_source();
+        let probes: Vec<(String, i64, i64)> =
+            call.query_async(&mut connection).await.expect("the script runs");
+        assert!(probes.len() >= ON_KEYS.len(), "{probes:?}");
+        // A negative arity is a minimum.
+        let fits = |words: i64, arity: i64| if arity < 0 { words >= -arity } else { words == arity };
+        let wrong: Vec<_> = probes.iter().filter(|(_, words, arity)| !fits(*words, *arity)).collect();
+        assert!(wrong.is_empty(), "{wrong:?}");
+    }
 
     #[test]
     fn what_our_scripts_run_is_asked_for() {
@@ -66,6 +114,6 @@ mod tests {
             run.extend(calls.filter_map(|call| call.split('\'').next()).map(str::to_lowercase));
         }
         assert!(run.remove("time"), "which has no key");
-        assert_eq!(run, ON_KEYS.map(str::to_owned).into());
+        assert_eq!(run, ON_KEYS.map(|(command, _)| command.to_owned()).into());
     }
 }
