@@ -31,6 +31,14 @@ pub use soak::{is_soak, proptest_cases};
 /// `async fn(test: &str) -> Option<stores::Fixture>` whose stores have one. The crate that uses it depends on tokio.
 pub use crate::__conformance_outbox as outbox;
 
+/// Tests that an outbox keeps the order of every key of a commit. Use it next to [`outbox!`], with the same argument, if your store
+/// implements `commit_by_key`.
+pub use crate::__conformance_outbox_key_order as outbox_key_order;
+
+/// Tests that a store recognises a redelivered message by its id, whatever its fingerprint. Use it next to [`stores!`], with the
+/// same argument.
+pub use crate::__conformance_redelivery as redelivery;
+
 /// One `#[tokio::test]` per promise of the stores; its argument is the path of an
 /// `async fn(test: &str) -> Option<Fixture>`. The crate that uses it depends on tokio.
 pub use crate::__conformance_stores as stores;

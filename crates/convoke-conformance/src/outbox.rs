@@ -10,6 +10,7 @@
 //!
 //! mod keeps_the_promises_of_an_outbox {
 //!     convoke_conformance::outbox!(super::fixture);
+//!     convoke_conformance::outbox_key_order!(super::fixture); // if the store implements `commit_by_key`
 //! }
 //! # async fn my_stores() -> convoke_core::Stores { unimplemented!() }
 //! # fn main() {}
@@ -35,6 +36,8 @@ use super::stores::Fixture;
 
 #[doc(hidden)]
 pub mod commits;
+#[doc(hidden)]
+pub mod key_order;
 #[doc(hidden)]
 pub mod relaying;
 
@@ -173,4 +176,21 @@ macro_rules! __conformance_outbox {
             }
         }
     )*)* };
+}
+
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __conformance_outbox_key_order {
+    ($fixture:path) => {
+        $crate::__conformance_outbox! { @each $fixture;
+            key_order {
+                every_key_of_a_commit_keeps_its_order
+                a_key_keeps_its_order_behind_rows_of_an_unsplit_commit
+                each_slot_of_a_commit_has_its_own_receipt
+                one_full_slot_rejects_the_whole_commit
+                a_repeated_commit_records_the_rows_of_each_key_once
+                commits_of_the_same_keys_in_opposite_orders_do_not_deadlock
+            }
+        }
+    };
 }

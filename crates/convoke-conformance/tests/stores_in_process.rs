@@ -8,6 +8,7 @@ async fn in_process(_test: &str) -> Option<Fixture> {
 }
 
 convoke_conformance::stores!(in_process);
+convoke_conformance::redelivery!(in_process);
 
 async fn with_outbox(_test: &str) -> Option<Fixture> {
     let stores = convoke_core::Stores::with_outbox(convoke_core::in_process::InProcessStores::default());
@@ -16,4 +17,5 @@ async fn with_outbox(_test: &str) -> Option<Fixture> {
 
 mod outbox {
     convoke_conformance::outbox!(super::with_outbox);
+    convoke_conformance::outbox_key_order!(super::with_outbox);
 }

@@ -18,9 +18,10 @@ pub mod transport {
         parking::{PARKED_MAX, ParkingKey, ParkingState, ParkingStore},
         payload::{AnswerBody, MessageBody, Payload},
         transport::{
-            Capability, Consume, ConsumeSpec, Incoming, LeaveReport, NodeIdentity, Outgoing,
-            PARTITION_UNKEYED, PARTITIONS, Position, Receipt, Response, Serve, ServeSpec, Settled,
-            Subscription, Transport, TransportError, TransportErrorKind, TransportHealth, partition_of,
+            Capability, CatchUpRounds, Consume, ConsumeSpec, Incoming, LeaveReport, NodeIdentity, Outgoing,
+            PARTITION_UNKEYED, PARTITIONS, Position, Receipt, Response, ResumePoint, Serve, ServeSpec,
+            Settled, StreamGap, StreamMark, StreamNotice, Subscription, Transport, TransportError,
+            TransportErrorKind, TransportHealth, partition_of,
         },
     };
 }
@@ -39,7 +40,8 @@ pub mod outbox {
         outbox::{OutboxAdmin, OutboxPage, OutboxPart, RowInfo, WaitingRow, unknown_place},
         store::{
             CommitReceipt, Committed, CompletionRecord, OutboxCommit, OutboxStore, RelayOwner, RelaySettings,
-            RoutingKey, RowBatch, RowResult, SlotLease, SlotState, StagedRow, Writes,
+            RoutingKey, RowBatch, RowResult, RowsBySlot, SlotLease, SlotState, SplitCommit, StagedRow,
+            Writes,
         },
     };
 }

@@ -10,6 +10,7 @@ mod unit_of_work;
 
 use std::{fmt, sync::Arc, time::Duration};
 
+use futures_util::future::{join, join_all};
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, sleep, timeout, timeout_at},
@@ -18,9 +19,9 @@ use tracing::{debug, warn};
 use uuid::Uuid;
 
 use crate::{
-    Committed, CompletionRecord, Config, DeliveryError, NodeIdentity, OutboxCommit, OutboxStore, RelayOwner,
-    RelaySettings, RoutingKey, RowBatch, StagedRow, StoreError, TransportHealth, backend::sync::Mutex,
-    shared::NodeShared, staging::StagedMessages,
+    CommitReceipt, CompletionRecord, Config, DeliveryError, NodeIdentity, OutboxCommit, OutboxStore,
+    RelayOwner, RelaySettings, RoutingKey, RowBatch, SplitCommit, StagedRow, StoreError, TransportHealth,
+    backend::sync::Mutex, shared::NodeShared, staging::StagedMessages,
 };
 use active_drains::ActiveDrains;
 pub use admin::{OutboxAdmin, OutboxPage, OutboxPart, WaitingRow, unknown_place};
@@ -68,9 +69,18 @@ pub(crate) struct OutboxRelay {
 struct RowsNotice {
     slot: u16,
     /// The rows that can be published without asking the store.
-    batch: Option<(RowBatch, Instant)>,
+    batch: Option<HeldRows>,
     /// Told when the broker has them.
     relayed: Option<oneshot::Sender<()>>,
+}
+
+/// The first rows of a slot whose lease this relay holds.
+struct HeldRows {
+    batch: RowBatch,
+    /// When the lease was asked for.
+    since: Instant,
+    /// How long the oldest row had waited by then. `None` for rows that were just recorded, which nobody has published.
+    waited: Option<Duration>,
 }
 
 impl OutboxRelay {
@@ -121,17 +131,19 @@ impl OutboxRelay {
     }
 
     /// Records in one step.
-    pub(crate) async fn commit(&self, commit: OutboxCommit<'_>) -> Result<Committed, StoreError> {
+    pub(crate) async fn commit(&self, commit: OutboxCommit<'_>) -> Result<SplitCommit, StoreError> {
         // An empty slot takes any one commit: it would else wait for ever.
         let rows_max = self.outbox.rows_max.max(commit.rows.len() as u64);
         let outbox = RelaySettings { rows_max, ..self.outbox.clone() };
-        let committed = timeout(COMMIT_TIMEOUT, self.store.commit(&outbox, commit)).await;
+        let committed = timeout(COMMIT_TIMEOUT, self.store.commit_by_key(&outbox, commit)).await;
         let committed =
             committed.unwrap_or_else(|_| Err(StoreError::unavailable("the commit took too long")))?;
-        if let Committed::Stored(stored) = &committed
+        if let SplitCommit::Stored(slots) = &committed
             && !commit.rows.is_empty()
         {
-            self.lags.note_waiting(stored.slot, stored.waiting);
+            for (receipt, _) in slots {
+                self.lags.note_waiting(receipt.slot, receipt.waiting);
+            }
         }
         Ok(committed)
     }
@@ -139,22 +151,32 @@ impl OutboxRelay {
     /// Gets rows that were just recorded published. Returns when they are, or when that takes too long: they are
     /// recorded, and will be.
     async fn publish_recorded(&self, node: &NodeShared, recorded: UnrelayedRows) {
-        let UnrelayedRows { stored, since, rows } = recorded;
-        let batch = match stored.relay {
-            RelayOwner::Others => return apply_backpressure(node, stored.waiting).await,
-            RelayOwner::Take => None,
-            RelayOwner::Yours { fence, places } => {
-                Some((RowBatch { fence, rows: places.into_iter().zip(rows).collect() }, since))
+        let UnrelayedRows { slots, since } = recorded;
+        let (mut backlog, mut drains) = (0, Vec::new());
+        for (CommitReceipt { slot, waiting, relay, .. }, rows) in slots {
+            let batch = match relay {
+                RelayOwner::Others => {
+                    backlog = waiting.max(backlog);
+                    continue;
+                }
+                RelayOwner::Take => None,
+                RelayOwner::Yours { fence, places } => {
+                    let batch = RowBatch { fence, rows: places.into_iter().zip(rows).collect() };
+                    Some(HeldRows { batch, since, waited: None })
+                }
+            };
+            let (relayed, finished) = oneshot::channel();
+            match self.notices.try_send(RowsNotice { slot, batch, relayed: Some(relayed) }) {
+                Ok(()) => drains.push(finished),
+                Err(_) => debug!(slot, "the relay is busy: a sweep will find the rows"),
+            }
+        }
+        let relayed = async {
+            if !drains.is_empty() && node.transport.health() == TransportHealth::Up {
+                let _ = timeout(RELAYED_WAIT, join_all(drains)).await; // late or not, they are recorded
             }
         };
-        let (relayed, finished) = oneshot::channel();
-        if self.notices.try_send(RowsNotice { slot: stored.slot, batch, relayed: Some(relayed) }).is_err() {
-            debug!(slot = stored.slot, "the relay is busy: a sweep will find the rows");
-            return;
-        }
-        if node.transport.health() == TransportHealth::Up {
-            let _ = timeout(RELAYED_WAIT, finished).await; // late or not, they are recorded
-        }
+        join(relayed, apply_backpressure(node, backlog)).await;
     }
 
     fn take_inbox(&self) -> Option<mpsc::Receiver<RowsNotice>> {

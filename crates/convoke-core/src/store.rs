@@ -1,6 +1,7 @@
 //! What stores promise, and what they answer.
 
 mod outbox;
+mod split_commit;
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -13,6 +14,7 @@ pub use outbox::{
     CommitReceipt, Committed, CompletionRecord, OutboxCommit, OutboxStore, RelayOwner, RelaySettings,
     RoutingKey, RowBatch, RowResult, SlotLease, SlotState, StagedRow, Writes,
 };
+pub use split_commit::{RowsBySlot, SplitCommit};
 
 /// The stores of a node.
 #[derive(Clone)]
@@ -57,6 +59,8 @@ impl fmt::Debug for Stores {
 ///   the new claim has a higher fence; fences of one key only grow, also across the expiry of a record.
 /// - A repeated `claim` or `complete` of the same owner is answered as the first one was: a call whose
 ///   answer was lost may be repeated.
+/// - A claim with the record's first message id should not be a mismatch, whatever its fingerprint: it is a redelivery,
+///   possibly to a node that computes fingerprints differently.
 /// - `complete` and `release` of an owner whose fence is not the latest change nothing.
 /// - Completed records are kept for the retention, counted from completion.
 /// - An error of kind [`StoreErrorKind::Unavailable`] means that the outcome is unknown.

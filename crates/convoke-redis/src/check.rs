@@ -82,10 +82,16 @@ async fn of_servers(link: &WatchedConnection) -> Result<Vec<Finding>, Error> {
         }
     }
     if answered {
+        findings.extend(link.endpoint.cluster.then(cluster_order_warning));
         Ok(findings)
     } else {
         Err(away.unwrap_or_else(|| Error::invalid("redis: there is no URL")))
     }
+}
+
+fn cluster_order_warning() -> Finding {
+    Finding::warning("redis", "a Redis Cluster cannot keep the outbox's messages in order per key")
+        .remedy("if handlers depend on that order, use a single Redis, Postgres or SQLite")
 }
 
 async fn ask(client: &Client, link: &WatchedConnection, about: &str) -> Result<Vec<Finding>, RedisError> {

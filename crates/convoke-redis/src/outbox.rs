@@ -9,7 +9,8 @@ use convoke_core::{
     backend::{
         outbox::{
             CommitReceipt, Committed, CompletionRecord, OutboxCommit, OutboxStore, RelayOwner, RelaySettings,
-            RoutingKey, RowBatch, RowResult, SlotLease, SlotState, StagedRow, Writes,
+            RoutingKey, RowBatch, RowResult, RowsBySlot, SlotLease, SlotState, SplitCommit, StagedRow,
+            Writes,
         },
         store::StoreError,
     },
@@ -64,7 +65,16 @@ impl OutboxStore for Stores {
         outbox: &'a RelaySettings,
         commit: OutboxCommit<'a>,
     ) -> BoxFuture<'a, Result<Committed, StoreError>> {
-        Box::pin(self.commit_now(outbox, commit))
+        Box::pin(async move { self.commit_now(outbox, commit, false).await.map(SplitCommit::into_one_slot) })
+    }
+
+    fn commit_by_key<'a>(
+        &'a self,
+        outbox: &'a RelaySettings,
+        commit: OutboxCommit<'a>,
+    ) -> BoxFuture<'a, Result<SplitCommit, StoreError>> {
+        // A script in a Redis Cluster reaches one hash slot, so the rows cannot be split there.
+        Box::pin(self.commit_now(outbox, commit, !self.inner.cluster))
     }
 
     fn take<'a>(
@@ -115,7 +125,8 @@ impl Stores {
         &self,
         outbox: &RelaySettings,
         commit: OutboxCommit<'_>,
-    ) -> Result<Committed, StoreError> {
+        by_key: bool,
+    ) -> Result<SplitCommit, StoreError> {
         let OutboxCommit { record, rows, writes } = commit;
         let writes = writes.iter().map(commit_in).collect::<Result<Vec<_>, _>>()?;
         let slot = self.slot_of(&commit, &writes)?;
@@ -123,15 +134,24 @@ impl Stores {
             return Err(StoreError::refused("a row of the outbox is larger than 8 MiB"));
         }
         let key = self.record_key(record, slot);
-        let outbox_keys = self.inner.keys.outbox(&outbox.scope, slot);
-        let mut keys = vec![&*key, &*outbox_keys.rows, &*outbox_keys.lease];
+        let slots = if by_key {
+            commit.rows_by_slot(slot.number(), |slot_key| self.inner.keys.slot_of(slot_key).number())
+        } else {
+            commit.rows_in_slot(slot.number())
+        };
+        let outbox_keys: Vec<_> =
+            slots.keys().map(|&slot| self.inner.keys.outbox(&outbox.scope, Slot::new(slot))).collect();
+        let mut keys = vec![&*key];
+        keys.extend(outbox_keys.iter().flat_map(|keys| [&*keys.rows, &*keys.lease]));
         writes.iter().for_each(|commit| commit.add_keys(&mut keys));
         let call = self.add_record(COMMIT.call(&keys), &key, record)?;
-        let call = call.text(outbox.relay).text(ms(outbox.lease)).text(outbox.rows_max).text(rows.len());
-        let call = rows.iter().fold(call, |call, row| call.text(row.id).bytes(&row.bytes));
+        let call = call.text(outbox.relay).text(ms(outbox.lease)).text(outbox.rows_max).text(slots.len());
+        let call = slots.values().fold(call, |call, rows| {
+            rows.iter().fold(call.text(rows.len()), |call, row| call.text(row.id).bytes(&row.bytes))
+        });
         let call = call.text(writes.iter().map(|commit| commit.len()).sum::<usize>());
         let call = writes.iter().fold(call, |call, commit| commit.add_parts(call, &keys));
-        committed(self.run(call).await?, slot)
+        committed(self.run(call).await?, slots)
     }
 
     fn record_key(&self, record: CompletionRecord<'_>, slot: Slot) -> String {
@@ -205,25 +225,29 @@ fn commit_in(writes: &Writes) -> Result<&Commit, StoreError> {
     })
 }
 
-fn committed(mut reply: ReplyParts, slot: Slot) -> Result<Committed, StoreError> {
+fn committed(mut reply: ReplyParts, slots: RowsBySlot) -> Result<SplitCommit, StoreError> {
     let state: String = reply.next()?;
     match &*state {
         "stored" => {
-            let (version, waiting) = (reply.next()?, reply.next()?);
-            let (relay, fence): (String, u64) = (reply.next()?, reply.next()?);
-            let relay = match &*relay {
-                "yours" => {
-                    let places = (0..reply.len()).map(|_| reply.next()).collect::<Result<_, _>>()?;
-                    RelayOwner::Yours { fence, places }
-                }
-                "take" => RelayOwner::Take,
-                _ => RelayOwner::Others,
-            };
-            Ok(Committed::Stored(CommitReceipt { version, slot: slot.number(), waiting, relay }))
+            let version = reply.next()?;
+            let stored = slots.into_iter().map(|(slot, rows)| {
+                let (waiting, relay, fence): (u64, String, u64) =
+                    (reply.next()?, reply.next()?, reply.next()?);
+                let relay = match &*relay {
+                    "yours" => {
+                        let places = rows.iter().map(|_| reply.next()).collect::<Result<_, _>>()?;
+                        RelayOwner::Yours { fence, places }
+                    }
+                    "take" => RelayOwner::Take,
+                    _ => RelayOwner::Others,
+                };
+                Ok((CommitReceipt { version, slot, waiting, relay }, rows))
+            });
+            stored.collect::<Result<_, _>>().map(SplitCommit::Stored)
         }
-        "fenced" => Ok(Committed::Fenced),
-        "condition" => Ok(Committed::Conflict),
-        "full" => Ok(Committed::Full),
+        "fenced" => Ok(SplitCommit::Fenced),
+        "condition" => Ok(SplitCommit::Conflict),
+        "full" => Ok(SplitCommit::Full),
         "conflict" => Err(StoreError::conflict()),
         "refused" => {
             let (command, key): (String, String) = (reply.next()?, reply.next()?);

@@ -1,12 +1,20 @@
 //! What the stores need of a database.
 use std::time::Duration;
 
-use convoke_core::{BoxFuture, backend::store::StoreError, health::Finding};
+use convoke_core::{
+    BoxFuture,
+    backend::{
+        outbox::{RelaySettings, RowsBySlot},
+        store::StoreError,
+    },
+    health::Finding,
+};
 use sqlx::{Database, Pool, Row, Transaction, TypeInfo, ValueRef};
 use uuid::Uuid;
 
 use crate::{
     group_commit::BatchedOutcome,
+    outbox_append::append_slot_by_slot,
     statement::{Dialect, Statement},
 };
 
@@ -57,6 +65,18 @@ pub trait SqlDatabase: Database + Sized {
         pool: &'a Pool<Self>,
         outcomes: &'a [BatchedOutcome],
     ) -> BoxFuture<'a, Result<Vec<usize>, sqlx::Error>>;
+    /// Appends rows to the outbox, and returns the reservation of each slot in ascending order. If a slot is full, there are fewer
+    /// reservations than slots.
+    ///
+    /// Slots must be locked in ascending order, or commits could deadlock each other.
+    #[doc(hidden)]
+    fn append_rows<'a>(
+        connection: &'a mut Self::Connection,
+        outbox: &'a RelaySettings,
+        slots: &'a RowsBySlot,
+    ) -> BoxFuture<'a, Result<Vec<StoredRow>, sqlx::Error>> {
+        Box::pin(append_slot_by_slot::<Self>(connection, outbox, slots))
+    }
     /// Runs one statement and returns its rows.
     #[doc(hidden)]
     fn fetch<'a>(

@@ -27,6 +27,7 @@ mod group_commit;
 mod inbox;
 mod outbox;
 mod outbox_admin;
+mod outbox_append;
 mod statement;
 mod stores;
 mod transaction;

@@ -6,7 +6,7 @@ use convoke_core::{
     backend::{
         outbox::{
             Committed, OutboxCommit, OutboxStore, RelaySettings, RoutingKey, RowBatch, RowResult, SlotLease,
-            SlotState, StagedRow, Writes,
+            SlotState, SplitCommit, StagedRow, Writes,
         },
         store::StoreError,
     },
@@ -14,7 +14,7 @@ use convoke_core::{
 
 use crate::{
     Stores,
-    commit::SLOTS,
+    commit::{SLOTS, hashed_slot, slot_of},
     database::{Durability, SqlDatabase, SqlValue, StoredRow, fetch},
     error::store_error,
     statement::Statement,
@@ -93,7 +93,16 @@ impl<D: SqlDatabase> OutboxStore for Stores<D> {
         outbox: &'a RelaySettings,
         commit: OutboxCommit<'a>,
     ) -> BoxFuture<'a, Result<Committed, StoreError>> {
-        Box::pin(self.commit_now(outbox, commit))
+        let slots = commit.rows_in_slot(slot_of(&commit));
+        Box::pin(async move { self.commit_now(outbox, commit, slots).await.map(SplitCommit::into_one_slot) })
+    }
+
+    fn commit_by_key<'a>(
+        &'a self,
+        outbox: &'a RelaySettings,
+        commit: OutboxCommit<'a>,
+    ) -> BoxFuture<'a, Result<SplitCommit, StoreError>> {
+        Box::pin(self.commit_now(outbox, commit, commit.rows_by_slot(slot_of(&commit), hashed_slot)))
     }
 
     fn take<'a>(

@@ -49,6 +49,13 @@ struct PlaceMany {
     count: u32,
 }
 
+/// Stages one event for a key that no other command uses, then one for a key that all of them share.
+#[derive(Debug, Clone, Serialize, Deserialize, Command)]
+#[command(name = "outbox.transfer.v1", idempotent)]
+struct Transfer {
+    number: u32,
+}
+
 /// Adds to a counter that others write as well.
 #[derive(Debug, Clone, Serialize, Deserialize, Command)]
 #[command(name = "outbox.count.v1", reply = u32, error = Rejection)]
@@ -105,6 +112,16 @@ async fn place_many(cmd: PlaceMany, cx: &Context) -> Outcome<PlaceMany> {
     Ok(())
 }
 
+/// Added to the numbers of the events that a transfer stages first.
+const DEBITS: u32 = 1000;
+
+#[handler]
+async fn transfer(Transfer { number }: Transfer, cx: &Context) -> Outcome<Transfer> {
+    cx.publish(Placed { list: format!("customer-{number}"), number: DEBITS + number });
+    cx.publish(Placed { list: "shop".into(), number });
+    Ok(())
+}
+
 #[handler]
 async fn placed(event: Placed, State(desk): State<Desk>) -> Handled {
     desk.seen.lock().unwrap().push(event.number);
@@ -150,7 +167,12 @@ fn app(desk: &Desk, stores: &redis::Stores, outbox_max: usize) -> App {
     config.outbox_sweep = Duration::from_millis(200);
     config.leave_timeout = Duration::from_secs(2);
     let app = App::new("outbox").node("n1").config(config).state(desk.clone()).stores(stores.clone());
-    app.function(place).function(place_many).function(placed).function(count).function(note)
+    app.function(place)
+        .function(place_many)
+        .function(placed)
+        .function(count)
+        .function(note)
+        .function(transfer)
 }
 
 async fn over_nats(nats: &NatsServer, redis: &RedisServer, desk: &Desk, outbox_max: usize) -> Node {
@@ -231,6 +253,39 @@ async fn while_nats_is_away_rows_wait_and_leave_when_it_is_back() {
     eventually("the outbox is empty", async || node.outbox().unwrap().waiting == 0).await;
     assert_eq!(desk.seen(), (0..20).collect::<Vec<_>>());
     assert_eq!(node.stop().await.waiting, 0);
+}
+
+#[tokio::test]
+async fn the_second_key_of_a_commit_keeps_its_order_through_an_outage_of_nats() {
+    let test = "the_second_key_of_a_commit_keeps_its_order_through_an_outage_of_nats";
+    let Some(nats) = NatsServer::start_or_skip(test).await else { return };
+    let Some(redis) = RedisServer::start_or_skip(test).await else { return };
+    let desk = Desk::default();
+    let node = over_nats(&nats, &redis, &desk, 1000).await;
+    kill(&nats, &node).await;
+    for number in 0..20 {
+        node.mediator().send(Transfer { number }).local().timeout(SOON).await.unwrap();
+    }
+    eventually("all slots are counted", async || node.outbox().unwrap().waiting == 40).await;
+    nats.restart().await.unwrap();
+    eventually_within(SOON, "all arrive", async || desk.seen().len() == 40).await;
+    let credits: Vec<_> = desk.seen().into_iter().filter(|number| *number < DEBITS).collect();
+    assert_eq!(credits, (0..20).collect::<Vec<_>>());
+}
+
+#[tokio::test]
+async fn the_events_of_every_key_leave_without_waiting_for_a_sweep() {
+    let test = "the_events_of_every_key_leave_without_waiting_for_a_sweep";
+    let Some(redis) = RedisServer::start_or_skip(test).await else { return };
+    let desk = Desk::default();
+    let stores = redis::Stores::connect(redis.url()).await.unwrap();
+    let mut config = Config::default();
+    config.outbox_sweep = 5 * SOON;
+    let node = app(&desk, &stores, 1000).config(config).transport(InProcess::new()).start().await.unwrap();
+    for number in 0..10 {
+        node.mediator().send(Transfer { number }).timeout(SOON).await.unwrap();
+    }
+    eventually_within(SOON, "all arrive", async || desk.seen().len() == 20).await;
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@ use tokio::time::Instant;
 
 use super::rows_of;
 use crate::{
-    CommitReceipt, Committed, CompletionRecord, DeliveryError, Fault, OutboxCommit, StagedRow, StoreError,
+    CommitReceipt, CompletionRecord, DeliveryError, Fault, OutboxCommit, SplitCommit, StagedRow, StoreError,
     StoreErrorKind, Writes, shared::NodeShared, staging::StagedMessages,
 };
 
@@ -46,9 +46,8 @@ pub(crate) struct RecordedUnit {
 
 /// Rows that were recorded and not handed to the relay yet.
 pub(super) struct UnrelayedRows {
-    pub(super) stored: CommitReceipt,
+    pub(super) slots: Vec<(CommitReceipt, Vec<StagedRow>)>,
     pub(super) since: Instant,
-    pub(super) rows: Vec<StagedRow>,
 }
 
 impl<'a> UnitOfWork<'a> {
@@ -69,14 +68,14 @@ impl<'a> UnitOfWork<'a> {
         let since = Instant::now();
         let commit = OutboxCommit { record: self.record, rows: &self.rows, writes: self.writes };
         match relay.commit(commit).await? {
-            Committed::Stored(stored) => {
-                let rows = std::mem::take(&mut self.rows);
-                let version = stored.version;
-                Ok(RecordedUnit { version, unrelayed: Some(UnrelayedRows { stored, since, rows }) })
+            SplitCommit::Stored(slots) => {
+                self.rows.clear();
+                let version = slots.first().map_or(0, |(receipt, _)| receipt.version);
+                Ok(RecordedUnit { version, unrelayed: Some(UnrelayedRows { slots, since }) })
             }
-            Committed::Fenced => Err(CommitError::Fenced),
-            Committed::Conflict => Err(CommitError::Conflict),
-            Committed::Full => Err(CommitError::Full),
+            SplitCommit::Fenced => Err(CommitError::Fenced),
+            SplitCommit::Conflict => Err(CommitError::Conflict),
+            SplitCommit::Full => Err(CommitError::Full),
         }
     }
 

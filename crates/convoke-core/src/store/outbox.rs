@@ -5,13 +5,15 @@ use std::{any::Any, fmt, time::Duration};
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::{ClaimHolder, ClaimKey, StoreError, StoredOutcome};
+use super::{ClaimHolder, ClaimKey, SplitCommit, StoreError, StoredOutcome};
 use crate::{BoxFuture, staging::partition_slot_key};
 
 /// Records what a handler staged together with its outcome, and hands it to one relay at a time.
 ///
-/// Rows lie in slots. The rows of a checkpoint share one slot. Other rows go to the slot of their first keyed message
-/// ([`OutboxCommit::message_slot_key`]), unless the store can change them atomically only beside their record.
+/// Rows are stored in slots, and each slot is relayed in order. Nodes call [`commit_by_key`](Self::commit_by_key), which puts each
+/// row into the slot of its message's key. [`commit`](Self::commit) puts all rows into one slot: that of the checkpoint, or else
+/// that of the first keyed message ([`OutboxCommit::message_slot_key`]). A store that can change rows atomically only next to their
+/// record uses the record's slot for both.
 ///
 /// # Contract
 /// - `commit` records everything it is given in one atomic step, or nothing: not when the claim is fenced, not
@@ -51,6 +53,21 @@ pub trait OutboxStore: Send + Sync + 'static {
         outbox: &'a RelaySettings,
         commit: OutboxCommit<'a>,
     ) -> BoxFuture<'a, Result<Committed, StoreError>>;
+    /// Like [`commit`](Self::commit), but puts each row into the slot of its key ([`OutboxCommit::rows_by_slot`]).
+    ///
+    /// The contract of `commit` applies to each slot. If any slot is full, nothing is recorded.
+    ///
+    /// The default calls `commit`, so only the first key of a commit keeps its order. If your store wraps another one, forward
+    /// this method too.
+    fn commit_by_key<'a>(
+        &'a self,
+        outbox: &'a RelaySettings,
+        commit: OutboxCommit<'a>,
+    ) -> BoxFuture<'a, Result<SplitCommit, StoreError>> {
+        Box::pin(
+            async move { Ok(SplitCommit::from_one_slot(self.commit(outbox, commit).await?, commit.rows)) },
+        )
+    }
     /// Takes the lease of a slot, when it is free or this relay's own, and answers its oldest rows.
     fn take<'a>(
         &'a self,

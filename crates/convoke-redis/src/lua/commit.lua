@@ -1,28 +1,46 @@
 -- Records an outcome, checkpoint or nothing, with rows for the outbox and an application's own writes: all or nothing.
--- KEYS: the record, the rows, the lease of their relay, then what conditions and writes are about
--- ARGV: the kind of the record and 6 values of it, relay, lease in ms, most rows, number of rows, id and bytes of each,
+-- KEYS: the record, the rows and the lease of each slot, then what conditions and writes are about
+-- ARGV: the kind of the record and 6 values of it, relay, lease in ms, most rows of a slot, number of slots,
+--   each slot as (number of rows, id and bytes of each row),
 --   number of conditions and writes, each as (number of its key, what it asks or does, number of values, values)
--- Answers { 'stored', version, rows waiting, who relays them, fence, places.. }, or why nothing was recorded.
-local kind, relay, lease, rows_max, count = ARGV[1], ARGV[8], tonumber(ARGV[9]), tonumber(ARGV[10]), tonumber(ARGV[11])
-local rows_at = 12
-local parts_at = rows_at + 2 * count
+-- Returns { 'stored', version, then for each slot: rows waiting, who relays them, fence, and the places if it is 'yours' },
+--   or why nothing was recorded.
+local kind, relay, lease, rows_max = ARGV[1], ARGV[8], tonumber(ARGV[9]), tonumber(ARGV[10])
+local slots, parts_at = {}, 12
+for number = 1, tonumber(ARGV[11]) do
+  local count = tonumber(ARGV[parts_at])
+  slots[number] = { rows = KEYS[2 * number], lease = KEYS[2 * number + 1], count = count, at = parts_at }
+  parts_at = parts_at + 1 + 2 * count
+end
 
 -- Who publishes the rows. The lease of an empty slot counts for nothing, so whoever fills the slot takes it over.
-local function relay_owner(is_first)
-  local time = redis.call('TIME')
-  local now = time[1] * 1000 + math.floor(time[2] / 1000)
-  local held = redis.call('HMGET', KEYS[3], 'until', 'fence')
-  if not is_first then
+local now
+local function relay_owner(slot)
+  if not now then
+    local time = redis.call('TIME')
+    now = time[1] * 1000 + math.floor(time[2] / 1000)
+  end
+  local held = redis.call('HMGET', slot.lease, 'until', 'fence')
+  if slot.before > 0 then
     return tonumber(held[1] or 0) > now and 'others' or 'take', 0
   end
   local ends, fence = string.format('%d', now + lease), (held[2] or 0) + 1
-  redis.call('HSET', KEYS[3], 'relay', relay, 'until', ends, 'fence', string.format('%d', fence))
+  redis.call('HSET', slot.lease, 'relay', relay, 'until', ends, 'fence', string.format('%d', fence))
   return 'yours', fence
 end
 
+local function add_receipt(answer, waiting, owner, fence)
+  local last = #answer
+  answer[last + 1], answer[last + 2], answer[last + 3] = waiting, owner, fence
+end
+
 local function repeated(version)
-  local waiting = redis.call('XLEN', KEYS[2])
-  return { 'stored', version, waiting, waiting > 0 and 'take' or 'others', 0 }
+  local answer = { 'stored', version }
+  for _, slot in ipairs(slots) do
+    local waiting = redis.call('XLEN', slot.rows)
+    add_receipt(answer, waiting, waiting > 0 and 'take' or 'others', 0)
+  end
+  return answer
 end
 
 -- Asks whether the conditions hold and every write can be made, as nothing is undone in a script. A condition sees what
@@ -128,9 +146,11 @@ else -- alone: ms for which the call is remembered
     return repeated(0)
   end
 end
-local before = redis.call('XLEN', KEYS[2])
-if count > 0 and before + count > rows_max then
-  return { 'full' }
+for _, slot in ipairs(slots) do
+  slot.before = redis.call('XLEN', slot.rows)
+  if slot.count > 0 and slot.before + slot.count > rows_max then
+    return { 'full' }
+  end
 end
 
 -- 2. Can the application's own writes be made?
@@ -144,9 +164,11 @@ if parts > 0 then
 end
 
 -- 3. Record. The rows come first: where the user may not write them, this ends here, and nothing was recorded.
-local places = {}
-for row = 1, count do
-  places[row] = redis.call('XADD', KEYS[2], '*', 'id', ARGV[rows_at + 2 * row - 2], 'row', ARGV[rows_at + 2 * row - 1])
+for _, slot in ipairs(slots) do
+  slot.places = {}
+  for row = 1, slot.count do
+    slot.places[row] = redis.call('XADD', slot.rows, '*', 'id', ARGV[slot.at + 2 * row - 1], 'row', ARGV[slot.at + 2 * row])
+  end
 end
 local version = 0
 if kind == 'claim' then
@@ -163,11 +185,17 @@ for _, write in ipairs(writes) do
   redis.call(unpack(write))
 end
 
-local answer = { 'stored', version, before + count, 'others', 0 }
-if count > 0 then
-  answer[4], answer[5] = relay_owner(before == 0)
-  for _, place in ipairs(places) do
-    answer[#answer + 1] = place
+local answer = { 'stored', version }
+for _, slot in ipairs(slots) do
+  local owner, fence = 'others', 0
+  if slot.count > 0 then
+    owner, fence = relay_owner(slot)
+  end
+  add_receipt(answer, slot.before + slot.count, owner, fence)
+  if owner == 'yours' then
+    for _, place in ipairs(slot.places) do
+      answer[#answer + 1] = place
+    end
   end
 end
 if waited == '1' then

@@ -1,6 +1,6 @@
 //! What is particular to a cluster.
 
-use convoke_core::backend::store::IdempotencyStore;
+use convoke_core::{backend::store::IdempotencyStore, health::Severity};
 use convoke_redis::{Config, LuaScript, redis};
 use convoke_testing::eventually;
 use convoke_testing::servers::RedisServer;
@@ -43,4 +43,18 @@ async fn an_applications_script_runs_where_its_keys_are() {
     }
     let count: u64 = connection.query(redis::cmd("GET").arg("app:{x}:n")).await.expect("redis answers");
     assert_eq!(count, 6);
+}
+
+#[tokio::test]
+async fn only_a_cluster_warns_that_keys_may_lose_their_order() {
+    let test = "only_a_cluster_warns_that_keys_may_lose_their_order";
+    let Some(cluster) = RedisServer::builder().cluster().start_or_skip(test).await else { return };
+    let Some(single) = RedisServer::start_or_skip(test).await else { return };
+    for (config, expected) in [(Config::new(cluster.url()).cluster(), 1), (Config::new(single.url()), 0)] {
+        let mut findings = connect(config).await.check().await.expect("redis answers");
+        findings.retain(|finding| {
+            finding.severity == Severity::Warning && finding.found.contains("order per key")
+        });
+        assert_eq!(findings.len(), expected, "{findings:?}");
+    }
 }

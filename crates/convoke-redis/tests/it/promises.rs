@@ -25,9 +25,11 @@ mod single {
     }
 
     convoke_conformance::stores!(single);
+    convoke_conformance::redelivery!(single);
 
     mod outbox {
         convoke_conformance::outbox!(super::single);
+        convoke_conformance::outbox_key_order!(super::single);
     }
 }
 
@@ -39,6 +41,7 @@ mod cluster {
     }
 
     convoke_conformance::stores!(cluster);
+    convoke_conformance::redelivery!(cluster);
 
     mod outbox {
         convoke_conformance::outbox!(super::cluster);
@@ -53,8 +56,10 @@ mod with_the_documented_rights {
     }
 
     convoke_conformance::stores!(limited);
+    convoke_conformance::redelivery!(limited);
 
     mod outbox {
         convoke_conformance::outbox!(super::limited);
+        convoke_conformance::outbox_key_order!(super::limited);
     }
 }

@@ -5,6 +5,7 @@ use tokio::time::timeout;
 use super::*;
 use crate::{
     claims::{final_state, stored_fence},
+    outbox_append::{RESERVE_AND_INSERT_ALL, rows_max},
     stores::DatabaseCall,
 };
 
@@ -170,6 +171,37 @@ impl SqlDatabase for Postgres {
             let stored = query.fetch_all(&mut *call.connection).await;
             Ok(call.release(stored)?.into_iter().flat_map(usize::try_from).collect())
         })
+    }
+
+    fn append_rows<'a>(
+        connection: &'a mut PgConnection,
+        outbox: &'a RelaySettings,
+        slots: &'a RowsBySlot,
+    ) -> BoxFuture<'a, Result<Vec<StoredRow>, sqlx::Error>> {
+        // Most commits have one row, and its statement needs no arrays.
+        if slots.values().map(Vec::len).sum::<usize>() == 1 {
+            return Box::pin(append_slot_by_slot::<Self>(connection, outbox, slots));
+        }
+        let (mut numbers, mut followers, mut ids, mut messages) =
+            (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        for (&slot, rows) in slots {
+            for (following, row) in (0_i64..).zip(rows.iter().rev()) {
+                numbers.push(i64::from(slot));
+                followers.push(following);
+                ids.push(&row.id.as_bytes()[..]);
+                messages.push(&row.bytes[..]);
+            }
+        }
+        let query = sqlx::query::<Self>(RESERVE_AND_INSERT_ALL.text(&Self::DIALECT))
+            .bind(&outbox.scope)
+            .bind(numbers)
+            .bind(followers)
+            .bind(&outbox.relay.as_bytes()[..])
+            .bind(millis(outbox.lease))
+            .bind(rows_max(outbox))
+            .bind(ids)
+            .bind(messages);
+        Box::pin(async move { query.fetch_all(connection).await?.iter().map(stored_row::<Self>).collect() })
     }
 
     fetching!();

@@ -19,9 +19,11 @@ mod on_postgres {
     }
 
     convoke_conformance::stores!(postgres);
+    convoke_conformance::redelivery!(postgres);
 
     mod outbox {
         convoke_conformance::outbox!(super::postgres);
+        convoke_conformance::outbox_key_order!(super::postgres);
     }
 }
 
@@ -35,8 +37,10 @@ mod on_sqlite {
     }
 
     convoke_conformance::stores!(sqlite);
+    convoke_conformance::redelivery!(sqlite);
 
     mod outbox {
         convoke_conformance::outbox!(super::sqlite);
+        convoke_conformance::outbox_key_order!(super::sqlite);
     }
 }

@@ -6,7 +6,7 @@ use convoke_core::{
     backend::{
         outbox::{
             Committed, CompletionRecord as Recorded, OutboxCommit, OutboxStore, RelaySettings, RoutingKey,
-            RowResult, SlotLease, SlotState, Writes,
+            RowResult, SlotLease, SlotState, SplitCommit, Writes,
         },
         store::{
             Claim, ClaimHolder, ClaimKey, Claimed, IdempotencyStore, InboxStore, StoreError, StoredOutcome,
@@ -48,15 +48,19 @@ impl OutsideStores {
     ) -> Result<Committed, StoreError> {
         let committed = self.outbox().commit(outbox, commit).await?;
         if matches!(committed, Committed::Stored(_)) {
-            match commit.record {
-                Recorded::Claim { key, outcome, .. } => {
-                    self.life.add(Effect::Completed { key: key.clone(), outcome: outcome.clone() });
-                }
-                Recorded::Checkpoint { .. } => self.life.add(Effect::Marked),
-                Recorded::Alone { .. } => {}
-            }
+            self.note_committed(commit.record);
         }
         Ok(committed)
+    }
+
+    fn note_committed(&self, record: Recorded<'_>) {
+        match record {
+            Recorded::Claim { key, outcome, .. } => {
+                self.life.add(Effect::Completed { key: key.clone(), outcome: outcome.clone() });
+            }
+            Recorded::Checkpoint { .. } => self.life.add(Effect::Marked),
+            Recorded::Alone { .. } => {}
+        }
     }
 
     fn outbox(&self) -> &dyn OutboxStore {
@@ -146,6 +150,19 @@ impl OutboxStore for OutsideStores {
         commit: OutboxCommit<'a>,
     ) -> BoxFuture<'a, Result<Committed, StoreError>> {
         Box::pin(self.life.call("commit", self.commit_outside(outbox, commit)))
+    }
+    fn commit_by_key<'a>(
+        &'a self,
+        outbox: &'a RelaySettings,
+        commit: OutboxCommit<'a>,
+    ) -> BoxFuture<'a, Result<SplitCommit, StoreError>> {
+        Box::pin(self.life.call("commit", async move {
+            let committed = self.outbox().commit_by_key(outbox, commit).await?;
+            if matches!(committed, SplitCommit::Stored(_)) {
+                self.note_committed(commit.record);
+            }
+            Ok(committed)
+        }))
     }
     fn take<'a>(
         &'a self,

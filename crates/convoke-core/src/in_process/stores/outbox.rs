@@ -10,7 +10,8 @@ use uuid::Uuid;
 use super::{InProcessStores, StoresState};
 use crate::{
     BoxFuture, CommitReceipt, Committed, CompletionRecord, OutboxCommit, OutboxStore, RelayOwner,
-    RelaySettings, RowBatch, RowResult, SlotLease, SlotState, StagedRow, StoreError, StoredOutcome,
+    RelaySettings, RowBatch, RowResult, RowsBySlot, SlotLease, SlotState, SplitCommit, StagedRow, StoreError,
+    StoredOutcome,
 };
 
 /// Slots, so that tests see several.
@@ -76,11 +77,15 @@ impl OutboxSlot {
 }
 
 impl StoresState {
-    fn commit(&mut self, outbox: &RelaySettings, commit: OutboxCommit<'_>) -> Result<Committed, StoreError> {
+    fn commit(
+        &mut self,
+        outbox: &RelaySettings,
+        commit: OutboxCommit<'_>,
+        slots: RowsBySlot,
+    ) -> Result<SplitCommit, StoreError> {
         if !commit.writes.is_empty() {
             return Err(StoreError::refused("in-process stores take no writes of an application"));
         }
-        let slot = slot_of(&commit);
         let known = match commit.record {
             CompletionRecord::Alone { call, .. } => self.outbox.calls.contains(&call),
             CompletionRecord::Claim { key, .. } => {
@@ -88,9 +93,11 @@ impl StoresState {
             }
             CompletionRecord::Checkpoint { .. } => false,
         };
-        let waiting = self.outbox.room(outbox, slot).rows.len() + commit.rows.len();
-        if !known && waiting as u64 > outbox.rows_max {
-            return Ok(Committed::Full);
+        let overflows = |(slot, rows): (&u16, &Vec<StagedRow>)| {
+            (self.outbox.room(outbox, *slot).rows.len() + rows.len()) as u64 > outbox.rows_max
+        };
+        if !known && slots.iter().any(overflows) {
+            return Ok(SplitCommit::Full);
         }
         let mut version = 0;
         match commit.record {
@@ -99,7 +106,7 @@ impl StoresState {
                     return Err(StoreError::refused("the outcome is larger than 256 KiB"));
                 }
                 if !self.complete(key, holder, outcome.clone(), retention) {
-                    return Ok(Committed::Fenced);
+                    return Ok(SplitCommit::Fenced);
                 }
             }
             CompletionRecord::Checkpoint { scope, record, expected } => {
@@ -107,8 +114,10 @@ impl StoresState {
             }
             CompletionRecord::Alone { call, .. } => self.outbox.remember(call),
         }
-        let rows = if known { &[] } else { commit.rows };
-        Ok(Committed::Stored(self.outbox.add(outbox, slot, version, rows)))
+        let add = |(slot, rows): (u16, Vec<StagedRow>)| {
+            (self.outbox.add(outbox, slot, version, if known { &[] } else { &rows }), rows)
+        };
+        Ok(SplitCommit::Stored(slots.into_iter().map(add).collect()))
     }
 }
 
@@ -158,7 +167,20 @@ impl OutboxStore for InProcessStores {
         commit: OutboxCommit<'a>,
     ) -> BoxFuture<'a, Result<Committed, StoreError>> {
         Box::pin(async move {
-            let committed = self.state().commit(outbox, commit);
+            let committed = self.state().commit(outbox, commit, commit.rows_in_slot(slot_of(&commit)));
+            self.changed.notify_waiters();
+            committed.map(SplitCommit::into_one_slot)
+        })
+    }
+
+    fn commit_by_key<'a>(
+        &'a self,
+        outbox: &'a RelaySettings,
+        commit: OutboxCommit<'a>,
+    ) -> BoxFuture<'a, Result<SplitCommit, StoreError>> {
+        Box::pin(async move {
+            let slots = commit.rows_by_slot(slot_of(&commit), hashed_slot);
+            let committed = self.state().commit(outbox, commit, slots);
             self.changed.notify_waiters();
             committed
         })
@@ -220,15 +242,20 @@ impl OutboxStore for InProcessStores {
     }
 }
 
+/// The slot of a commit that is not split, and of messages without a key.
 fn slot_of(commit: &OutboxCommit<'_>) -> u16 {
-    let mut hasher = DefaultHasher::new();
     match commit.record {
-        CompletionRecord::Claim { key, .. } => match commit.message_slot_key() {
-            Some(slot_key) => slot_key.hash(&mut hasher),
-            None => key.hash(&mut hasher),
-        },
-        CompletionRecord::Checkpoint { scope, .. } => scope.hash(&mut hasher),
-        CompletionRecord::Alone { slot_key, .. } => slot_key.hash(&mut hasher),
+        CompletionRecord::Claim { key, .. } => {
+            commit.message_slot_key().map_or_else(|| hashed_slot(key), |slot_key| hashed_slot(&slot_key))
+        }
+        CompletionRecord::Checkpoint { scope: text, .. } | CompletionRecord::Alone { slot_key: text, .. } => {
+            hashed_slot(text)
+        }
     }
+}
+
+fn hashed_slot<T: Hash + ?Sized>(value: &T) -> u16 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
     u16::try_from(hasher.finish() % u64::from(SLOTS)).expect("less than the number of slots")
 }

@@ -1,0 +1,137 @@
+//! Appends the rows of a commit to their outbox slots.
+use std::ops::RangeInclusive;
+
+use convoke_core::backend::outbox::{CommitReceipt, RelayOwner, RelaySettings, RowsBySlot};
+
+use crate::{
+    database::{SqlDatabase, SqlValue, StoredRow, fetch},
+    statement::Statement,
+};
+
+/// Reserves places for new rows, and locks each slot until the transaction ends. Places are therefore in commit order, and no
+/// relay skips a transaction that ends late.
+///
+/// If a slot was empty, the committing relay gets its lease. A slot that is full returns no row.
+macro_rules! reserve {
+    ($slots:literal) => {
+        concat!(
+            "INSERT INTO convoke_slots AS s (scope, slot, last_place, waiting, set_aside, relay, fence, lease_until) ",
+            $slots,
+            " ON CONFLICT (scope, slot) DO UPDATE SET
+                last_place = s.last_place + excluded.waiting,
+                waiting = s.waiting + excluded.waiting,
+                relay = CASE WHEN s.waiting = 0 THEN excluded.relay ELSE s.relay END,
+                fence = CASE WHEN s.waiting = 0 THEN s.fence + 1 ELSE s.fence END,
+                lease_until = CASE WHEN s.waiting = 0 THEN excluded.lease_until ELSE s.lease_until END
+            WHERE s.waiting + excluded.waiting <= $6
+            RETURNING last_place, waiting, fence, lease_until - {now}, slot"
+        )
+    };
+    () => {
+        reserve!("VALUES ($1, $2, $3, $3, 0, $4, 1, {now} + $5)")
+    };
+}
+static RESERVE: Statement = Statement::new(reserve!());
+static INSERT: Statement = Statement::new(
+    "INSERT INTO convoke_outbox (scope, slot, place, id, message, stored_at)
+    VALUES ($1, $2, $3, $4, $5, {now}) RETURNING place",
+);
+/// Reserves the place of a single row and inserts it, where one statement can do both.
+static RESERVE_AND_INSERT: Statement = Statement::new(concat!(
+    "WITH reserved (place, waiting, fence, lease_left, slot) AS (",
+    reserve!(),
+    "), inserted AS (
+        INSERT INTO convoke_outbox (scope, slot, place, id, message, stored_at)
+        SELECT $1, $2, place, $7, $8, {now} FROM reserved
+    )
+    SELECT * FROM reserved",
+));
+/// Appends any number of rows in one round trip, which keeps the slots locked briefly. The arrays have one element per row, and
+/// `$3` counts the rows that follow it in its slot. The first `ORDER BY` is the lock order.
+#[cfg(feature = "postgres")]
+pub(crate) static RESERVE_AND_INSERT_ALL: Statement = Statement::new(concat!(
+    "WITH reserved (last_place, waiting, fence, lease_left, slot) AS (",
+    reserve!(
+        "SELECT $1, slot, count(*), count(*), 0, $4, 1, {now} + $5 FROM unnest($2) AS slot GROUP BY slot ORDER BY slot"
+    ),
+    "), inserted AS (
+        INSERT INTO convoke_outbox (scope, slot, place, id, message, stored_at)
+        SELECT $1, slot, last_place - followers, id, message, {now}
+        FROM unnest($2, $3, $7, $8) AS m (slot, followers, id, message) JOIN reserved USING (slot)
+    )
+    SELECT * FROM reserved ORDER BY slot",
+));
+
+/// Appends the rows and returns a receipt for each slot. Returns `None` if a slot is full; the caller must then roll back.
+pub(crate) async fn append<D: SqlDatabase>(
+    connection: &mut D::Connection,
+    outbox: &RelaySettings,
+    version: u64,
+    slots: &RowsBySlot,
+) -> Result<Option<Vec<CommitReceipt>>, sqlx::Error> {
+    if slots.values().all(Vec::is_empty) {
+        let receipt = |&slot| CommitReceipt { version, slot, waiting: 0, relay: RelayOwner::Others };
+        return Ok(Some(slots.keys().map(receipt).collect()));
+    }
+    // `reserve!` checks the limit only for slots that already exist.
+    if slots.values().any(|rows| rows.len() as u64 > outbox.rows_max) {
+        return Ok(None);
+    }
+    let reserved = D::append_rows(connection, outbox, slots).await?;
+    if reserved.len() < slots.len() {
+        return Ok(None);
+    }
+    let receipts = slots.iter().zip(reserved).map(|((&slot, rows), reserved)| {
+        let (waiting, fence, lease_left) = (reserved.count(1), reserved.count(2), reserved.number(3));
+        let relay = if waiting == rows.len() as u64 {
+            let places = places(&reserved, rows.len()).map(|place| place.to_string()).collect();
+            RelayOwner::Yours { fence, places }
+        } else if lease_left > 0 {
+            RelayOwner::Others
+        } else {
+            RelayOwner::Take
+        };
+        CommitReceipt { version, slot, waiting, relay }
+    });
+    Ok(Some(receipts.collect()))
+}
+
+/// Implements [`SqlDatabase::append_rows`] with statements that every database has.
+pub(crate) async fn append_slot_by_slot<D: SqlDatabase>(
+    connection: &mut D::Connection,
+    outbox: &RelaySettings,
+    slots: &RowsBySlot,
+) -> Result<Vec<StoredRow>, sqlx::Error> {
+    let (scope, relay) = (SqlValue::Text(&outbox.scope), SqlValue::Bytes(outbox.relay.as_bytes()));
+    let (lease, rows_max) = (SqlValue::millis(outbox.lease), SqlValue::Number(rows_max(outbox)));
+    let mut reservations = Vec::with_capacity(slots.len());
+    for (&slot, rows) in slots {
+        let slot = SqlValue::Number(slot.into());
+        let mut values = vec![scope, slot, SqlValue::count(rows.len()), relay, lease, rows_max];
+        let (reserve, rows) = match &rows[..] {
+            [row] if D::WRITES_IN_WITH => {
+                values.extend([SqlValue::Bytes(row.id.as_bytes()), SqlValue::Bytes(&row.bytes)]);
+                (&RESERVE_AND_INSERT, &[][..])
+            }
+            rows => (&RESERVE, rows),
+        };
+        let Some(reserved) = fetch::<D>(connection, reserve, &values).await?.pop() else { break };
+        for (place, row) in places(&reserved, rows.len()).zip(rows) {
+            let (id, message) = (SqlValue::Bytes(row.id.as_bytes()), SqlValue::Bytes(&row.bytes));
+            fetch::<D>(connection, &INSERT, &[scope, slot, SqlValue::Number(place), id, message]).await?;
+        }
+        reservations.push(reserved);
+    }
+    Ok(reservations)
+}
+
+/// The limit of a slot, as statements take it.
+pub(crate) fn rows_max(outbox: &RelaySettings) -> i64 {
+    i64::try_from(outbox.rows_max).unwrap_or(i64::MAX)
+}
+
+/// The places that were reserved for `count` rows.
+fn places(reserved: &StoredRow, count: usize) -> RangeInclusive<i64> {
+    let last = reserved.number(0);
+    last - i64::try_from(count).unwrap_or_default() + 1..=last
+}
