@@ -1,10 +1,12 @@
 //! Handling events and jobs: every local handler of one subscription, key by key in the stream's order, with retries and
 //! a checkpoint or claim of each.
 mod checkpoint;
+mod dead_letter;
 mod forwarded;
 mod group;
 mod key_order;
 mod leader_only;
+mod node_handler;
 mod parking;
 mod replay;
 mod retry;
@@ -15,21 +17,17 @@ use futures_util::future::join_all;
 use tracing::error;
 
 use crate::{
-    BoxFuture, Consume, DeliveryError, Incoming, MessageBody, Position, Replay, Settled, Subscription,
+    BoxFuture, Consume, DeliveryError, Incoming, MessageBody, Replay, ResumePoint, Settled, StreamNotice,
+    Subscription,
     about_message::AboutMessage,
-    context::EndedSteps,
     dispatch::{EndpointServer, HandlerEndpoint},
     metrics::Repeat,
-    node::NodeInner,
-    outbox::{CONFLICTS_MAX, CommitError},
-    shared::AWAY_PAUSE,
-    staging::StagedMessages,
+    node::{NodeInner, StreamGaps},
 };
-use checkpoint::NodeCheckpoint;
+use checkpoint::{EventPlace, NodeCheckpoint};
 pub(crate) use forwarded::ForwardedAnswer;
 use key_order::{KeyOrder, KeyTicket};
 use leader_only::SETTLE;
-use retry::RunsEnded;
 
 /// The handlers of one consumer.
 pub(crate) struct ConsumerHandlers {
@@ -103,6 +101,9 @@ impl ConsumerHandlers {
         let here = |endpoint| EndpointServer::new(node.clone(), endpoint);
         let handlers = handlers.into_iter();
         let handlers = handlers.map(|(name, all)| (name, all.into_iter().map(here).collect())).collect();
+        if subscription != Subscription::Jobs {
+            StreamGaps::register(&node.identity.node, &subscription);
+        }
         let checkpoint = (subscription == Subscription::Node).then(|| NodeCheckpoint::new(&node));
         Self { node, subscription, handlers, order: KeyOrder::default(), checkpoint }
     }
@@ -143,15 +144,16 @@ impl ConsumerHandlers {
         arrived: &ArrivedMessage,
         entered: Result<EnteredMessage, DeliveryError>,
     ) -> Settled {
-        let EnteredMessage { works, mut ticket } = match entered {
-            Ok(entered) => entered,
-            Err(failed) => return Box::pin(self.settle_unreadable(arrived, failed)).await,
-        };
-        if let (Some(checkpoint), Some(position)) = (&self.checkpoint, arrived.incoming.position)
-            && !checkpoint.open(position, &self.node).await
+        let marked = self.checkpoint.as_ref().zip(EventPlace::of(&arrived.incoming));
+        if let Some((checkpoint, place)) = marked
+            && !checkpoint.open(place, &self.node).await
         {
             return Settled::HandBack;
         }
+        let EnteredMessage { works, mut ticket } = match entered {
+            Ok(entered) => entered,
+            Err(failed) => return Box::pin(self.skip_unreadable(arrived, failed)).await,
+        };
         ticket.turn().await;
         let stopping = match &*works {
             [work] => matches!(self.handle(work, ticket.key()).await, WorkDone::Stopping),
@@ -161,8 +163,8 @@ impl ConsumerHandlers {
         if stopping {
             return Settled::HandBack;
         }
-        if let (Some(checkpoint), Some(position)) = (&self.checkpoint, arrived.incoming.position) {
-            checkpoint.event_done(position);
+        if let Some((checkpoint, place)) = marked {
+            checkpoint.event_done(place);
         }
         Settled::Done
     }
@@ -179,6 +181,17 @@ impl ConsumerHandlers {
     async fn handle_all(&self, works: &[HandlerWork], key: Option<&str>) -> bool {
         let done = join_all(works.iter().map(|work| self.handle(work, key))).await;
         done.iter().any(|done| matches!(done, WorkDone::Stopping))
+    }
+
+    /// Dead-letters an unreadable event from the stream, and lets the checkpoint move past it.
+    async fn skip_unreadable(&self, arrived: &ArrivedMessage, failed: DeliveryError) -> Settled {
+        let settled = self.settle_unreadable(arrived, failed).await;
+        if let (Settled::Done, Some(checkpoint), Some(position)) =
+            (settled, &self.checkpoint, arrived.incoming.position)
+        {
+            checkpoint.notice(StreamNotice::Skipped(position));
+        }
+        settled
     }
 
     async fn settle_unreadable(&self, arrived: &ArrivedMessage, failed: DeliveryError) -> Settled {
@@ -217,9 +230,9 @@ impl ConsumerHandlers {
     }
 
     /// The checkpoint and the position that record a node's own handler as done. `None` for replays, groups, views and jobs.
-    fn checkpoint_of(&self, work: &HandlerWork) -> Option<(&NodeCheckpoint, Position)> {
-        let marked = self.checkpoint.as_ref().zip(work.arrived.incoming.position);
-        marked.filter(|_| work.arrived.replay.is_none())
+    fn checkpoint_of(&self, work: &HandlerWork) -> Option<(&NodeCheckpoint, EventPlace)> {
+        let checkpoint = self.checkpoint.as_ref().filter(|_| work.arrived.replay.is_none())?;
+        Some((checkpoint, EventPlace::of(&work.arrived.incoming)?))
     }
 
     fn is_done(&self, work: &HandlerWork) -> bool {
@@ -254,98 +267,6 @@ impl ConsumerHandlers {
             Subscription::Group(group) => Box::pin(self.handle_in_group(group, work)).await,
             Subscription::Jobs => Box::pin(self.handle_job(work)).await,
         }
-    }
-
-    /// A handler of every node: its checkpoint, and with the checkpoint what it staged.
-    async fn handle_on_node(&self, marked: (&NodeCheckpoint, Position), work: &HandlerWork) -> WorkDone {
-        let mut ended = self.attempts(work, None).await;
-        let (staging, steps) = (ended.take_staging(), ended.take_steps());
-        let done = if staging.is_empty() {
-            self.conclude_on_node(marked, work, ended).await
-        } else {
-            Box::pin(self.record_staged(marked, work, ended, staging)).await
-        };
-        if let (Some(steps), WorkDone::Handled) = (steps, &done) {
-            Box::pin(self.forget_steps_on_node(marked, work, steps)).await;
-        }
-        done
-    }
-
-    /// Removes the steps of a node's own handler, once its checkpoint says that it is done.
-    async fn forget_steps_on_node(
-        &self,
-        (checkpoint, position): (&NodeCheckpoint, Position),
-        work: &HandlerWork,
-        steps: EndedSteps,
-    ) {
-        checkpoint.handler_done(position, work.title());
-        if checkpoint.save(&self.node).await {
-            self.node.forget_steps(steps).await;
-        }
-    }
-
-    /// Records that this handler is done. A sole handler needs no entry: the whole event is recorded next. With several, the
-    /// checkpoint is saved at once, so that this one does not run again after a crash. `false`: the node stopped first.
-    async fn record_done(
-        &self,
-        (checkpoint, position): (&NodeCheckpoint, Position),
-        work: &HandlerWork,
-    ) -> bool {
-        if !work.shared {
-            return true;
-        }
-        checkpoint.handler_done(position, work.title());
-        Box::pin(checkpoint.save(&self.node)).await
-    }
-
-    /// Stores what the handler staged with its checkpoint, and runs it again when another writer was faster.
-    async fn record_staged(
-        &self,
-        (checkpoint, position): (&NodeCheckpoint, Position),
-        work: &HandlerWork,
-        mut ended: RunsEnded,
-        mut staging: StagedMessages,
-    ) -> WorkDone {
-        let mut conflicts = 0;
-        while !staging.is_empty() {
-            work.endpoint().note_staged();
-            match checkpoint.add_staged(position, work.title(), &staging, work.shared, &self.node).await {
-                Ok(recorded) => {
-                    self.node.relay_rows(recorded).await;
-                    return WorkDone::Handled;
-                }
-                Err(CommitError::Full) if !self.node.is_stopping() => {
-                    conflicts = 0; // a transaction that found no room is gone, and its next commit a conflict
-                    self.node.pause(AWAY_PAUSE).await;
-                    continue;
-                }
-                Err(CommitError::Conflict) if conflicts + 1 < CONFLICTS_MAX => conflicts += 1,
-                Err(error @ (CommitError::Conflict | CommitError::Refused(_))) => {
-                    ended = RunsEnded::unrecorded(error, conflicts + 1);
-                    break;
-                }
-                Err(_) => return WorkDone::Stopping,
-            }
-            if checkpoint.contains(position, work.title()) {
-                work.count_repeat();
-                return WorkDone::Handled; // by another process of this node, while this one stood still
-            }
-            ended = self.attempts(work, None).await;
-            staging = ended.take_staging();
-        }
-        self.conclude_on_node((checkpoint, position), work, ended).await
-    }
-
-    /// Concludes runs that staged nothing, and records that the handler is done.
-    async fn conclude_on_node(
-        &self,
-        marked: (&NodeCheckpoint, Position),
-        work: &HandlerWork,
-        ended: RunsEnded,
-    ) -> WorkDone {
-        let done = self.conclude(ended, work).await;
-        let stops = matches!(done, WorkDone::Stopping) || !self.record_done(marked, work).await;
-        if stops { WorkDone::Stopping } else { done }
     }
 }
 
@@ -432,5 +353,23 @@ impl Consume for ConsumerService {
 
     fn caught_up(&self) {
         self.0.node.caught_up(&self.0.subscription);
+    }
+
+    fn resume_point(&self) -> BoxFuture<'static, Option<ResumePoint>> {
+        let consumer = self.0.clone();
+        Box::pin(async move { consumer.checkpoint.as_ref()?.resume_point(&consumer.node).await })
+    }
+
+    fn needs_resume(&self) -> bool {
+        self.0.checkpoint.as_ref().is_some_and(NodeCheckpoint::needs_resume)
+    }
+
+    fn notice(&self, notice: StreamNotice) {
+        let ConsumerHandlers { node, subscription, checkpoint, .. } = &*self.0;
+        match (notice, checkpoint) {
+            (StreamNotice::Gap(gap), _) => node.gaps.report(&node.identity.node, subscription, gap),
+            (notice, Some(checkpoint)) => checkpoint.notice(notice),
+            (_, None) => {}
+        }
     }
 }

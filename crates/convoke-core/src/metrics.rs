@@ -152,6 +152,15 @@ pub(crate) fn count_dead_letter(node: &str, message: &str, handler: &str) {
     }
 }
 
+/// Counts gaps in the event stream that a subscription has found.
+pub(crate) fn count_event_gaps(node: &str, subscription: &str, kind: &str, gaps: u64) {
+    if metrics_enabled() {
+        let attributes = [("node", node), ("subscription", subscription), ("kind", kind)];
+        let attributes = attributes.map(|(key, value)| KeyValue::new(key, value.to_owned()));
+        counter("convoke.event_gaps", "gaps found in the event stream").add(gaps, &attributes);
+    }
+}
+
 /// How long calls from this node take, by message and outcome.
 #[derive(Default)]
 pub(crate) struct CallMetrics(ShardedCopies<RwLock<CallHistograms>>);

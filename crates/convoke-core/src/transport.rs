@@ -1,6 +1,15 @@
 //! What a transport carries, and what it promises.
 
-use std::{any::Any, fmt, ops::RangeInclusive, sync::Arc, time::SystemTime};
+mod catch_up;
+mod stream;
+
+use std::{
+    any::Any,
+    fmt,
+    ops::RangeInclusive,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -10,6 +19,9 @@ use crate::{
     Payload, Replay,
     report::{NodeAnswer, NodeInspector, NodeQuestion},
 };
+
+pub use catch_up::CatchUpRounds;
+pub use stream::{ResumePoint, StreamGap, StreamMark, StreamNotice};
 
 /// Carries messages between nodes. One value belongs to one node.
 ///
@@ -50,6 +62,9 @@ pub trait Transport: Any + Send + Sync {
     /// over.
     fn cancel(&self, id: Uuid, deadline: Instant) -> BoxFuture<'_, Result<bool, TransportError>>;
     /// Keeps a message that no handler could handle, with what is known about it. Returns the number of the letter.
+    ///
+    /// The dead letter of any message that the transport delivered must fit, however large the message is. One that
+    /// [is unreadable](DeadLetter::is_unreadable) never evicts another: it fails with [`TransportErrorKind::NoRoom`].
     fn dead_letter(
         &self,
         letter: DeadLetter,
@@ -94,6 +109,24 @@ pub trait Transport: Any + Send + Sync {
     fn backlog(&self, deadline: Instant) -> BoxFuture<'_, Result<u64, TransportError>> {
         let _ = deadline;
         Box::pin(std::future::ready(Ok(0)))
+    }
+    /// Returns how long after an event was stored it may be delivered again, also if it was settled. A group remembers each
+    /// handled event for this long. The default, `None`, means that the node's `retention` is enough.
+    fn event_retention(&self) -> Option<Duration> {
+        None
+    }
+    /// Returns the ids of those `events` that are already stored, but that [`publish`](Self::publish) would store again
+    /// because the duplicate window has passed. None of them was first published more than `age` ago.
+    ///
+    /// The default finds none, which is right for a transport that remembers ids for as long as it keeps events.
+    fn find_published<'a>(
+        &'a self,
+        events: &'a [Outgoing],
+        age: Duration,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Vec<Uuid>, TransportError>> {
+        let _ = (events, age, deadline);
+        Box::pin(std::future::ready(Ok(Vec::new())))
     }
     /// Joins the queue group of a command or a query.
     fn serve(&self, spec: ServeSpec, serve: Arc<dyn Serve>) -> BoxFuture<'_, Result<(), TransportError>>;
@@ -258,6 +291,21 @@ pub trait Consume: Send + Sync + 'static {
     }
     /// All events that were stored when the consumer started have been handled.
     fn caught_up(&self) {}
+    /// Returns the point from which the node's checkpoint says to continue, or `None` if there is no checkpoint.
+    ///
+    /// A transport whose events outlive the process asks at each attach, and resumes from the lower of this point and its own. A
+    /// wrapper forwards this method, [`needs_resume`](Self::needs_resume) and [`notice`](Self::notice) together.
+    fn resume_point(&self) -> BoxFuture<'static, Option<ResumePoint>> {
+        Box::pin(std::future::ready(None))
+    }
+    /// Returns `true` if the checkpoint has moved back. Events are handed back until the transport attaches again.
+    fn needs_resume(&self) -> bool {
+        false
+    }
+    /// Tells the consumer about a change in its place in the stream. [`save_checkpoint`](Self::save_checkpoint) makes it durable.
+    fn notice(&self, notice: StreamNotice) {
+        let _ = notice;
+    }
 }
 
 /// The way in which a consumed event is settled.
@@ -287,7 +335,7 @@ pub struct ConsumeSpec {
     pub subscription: Subscription,
     /// The wire names it wants.
     pub names: Vec<&'static str>,
-    /// Events handed to [`Consume`] and not settled yet.
+    /// Events handed to [`Consume`] and not settled yet. For enqueued commands, the limit applies to each name.
     pub in_flight_max: usize,
 }
 
@@ -300,7 +348,7 @@ pub enum Subscription {
     Group(String),
     /// This node, everything the stream holds, at every start.
     View,
-    /// The command goes to one node of the service, and is removed when it is settled.
+    /// The command goes to one node that has its handler, in any service, and is removed when it is settled.
     Jobs,
 }
 
@@ -354,6 +402,8 @@ pub enum TransportErrorKind {
     TooLarge,
     /// The configuration is wrong for good: credentials, versions, names, limits.
     Refused,
+    /// The dead letter of an unreadable message was not stored, because the remaining room is reserved for handlers.
+    NoRoom,
 }
 
 impl TransportError {
@@ -364,6 +414,10 @@ impl TransportError {
     /// The kind of the error, for callers that branch on it.
     pub fn kind(&self) -> TransportErrorKind {
         self.kind
+    }
+    /// Returns `true` if the message could not be encoded.
+    pub(crate) fn is_unencodable(&self) -> bool {
+        self.source.as_ref().is_some_and(|source| source.is::<crate::CodecError>())
     }
 }
 
@@ -385,6 +439,7 @@ impl fmt::Display for TransportError {
             TransportErrorKind::TimedOut => "no answer in time",
             TransportErrorKind::TooLarge => "message too large",
             TransportErrorKind::Refused => "refused",
+            TransportErrorKind::NoRoom => "no room",
         })?;
         self.source.as_ref().map_or(Ok(()), |source| write!(f, ": {source}"))
     }

@@ -7,13 +7,22 @@ mod checkpoint_batch;
 mod declaration;
 mod delivery;
 mod heartbeat;
+mod history;
 mod in_flight;
+mod info;
+mod job;
 mod partition;
 mod pull;
+mod read_position;
 mod resume;
+mod selection;
 mod session;
+mod unkeyed;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use convoke_core::backend::{
     backoff::Backoff,
@@ -25,6 +34,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     Config, Error,
     health::ServerStanding,
+    jobs::JobWindow,
     server::ServerAccess,
     subjects::{ConsumerPartitions, NodeSubjects, StreamSource},
 };
@@ -32,7 +42,11 @@ use caught_up::CaughtUp;
 use declaration::{CEILING, IN_HAND};
 pub(crate) use declaration::{COMPARED_BY_NODES_ALONE, declaration};
 use in_flight::UnsettledEvents;
+pub(crate) use info::ConsumerInfo;
 pub(crate) use partition::ReadingEnd;
+use read_position::ReadPosition;
+use selection::TypePositions;
+pub(crate) use selection::{GroupRewind, GroupSelection};
 
 /// Pauses before a consumer that could not be attached is tried again.
 const ATTACH_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
@@ -62,18 +76,32 @@ pub(crate) struct ConsumerCursor {
     epoch: Option<u64>,
     /// The last event that was handed over.
     last_seen: Option<u64>,
+    /// The sequence number and timestamp of the newest event that the stream is known to have had.
+    newest: Option<(u64, SystemTime)>,
+    /// For a view: no event up to this one is still to be delivered. Other consumers keep this at the server.
+    read_until: Option<u64>,
+    /// The end of the stream when the node first looked, which is where a new node starts.
+    first_end: Option<u64>,
     flight: Arc<UnsettledEvents>,
     /// Events up to this one are handed over one at a time: one of them may have ended the node.
     suspects_until: u64,
     caught_up: CaughtUp,
+    /// The limit on enqueued commands in flight, which depends on the node's other queues.
+    window: Option<JobWindow>,
 }
 
 /// A consumer that is there, and where its messages will come to.
+#[derive(Default)]
 struct AttachedConsumer {
     name: String,
     inbox: String,
     /// The stream's creation time.
     epoch: u64,
+    /// Only the event stream drops messages that were not read.
+    position: Option<ReadPosition>,
+    handled: TypePositions,
+    /// Events before this one were acknowledged, and come again because the checkpoint lacks them.
+    acknowledged: u64,
 }
 
 impl EventConsumer {
@@ -92,7 +120,9 @@ impl EventConsumer {
                     let why = match self.session(consumer, &mut cursor).await {
                         session::SessionEnd::Left => return,
                         session::SessionEnd::Lost(why) => why,
-                        session::SessionEnd::HandedBack => "an event was handed back".into(),
+                        session::SessionEnd::HandedBack | session::SessionEnd::Lacks(_) => {
+                            "an event was handed back".into()
+                        }
                     };
                     tracing::debug!(consumer = self.name, %why, "the consumer is attached again");
                     self.server.health.consumer_waits(&self.label(), why);
@@ -136,7 +166,7 @@ impl EventConsumer {
     }
 
     /// Waits until the stream is there. `false` when the node leaves or cannot go on.
-    async fn streams_ready(&self) -> bool {
+    pub(crate) async fn streams_ready(&self) -> bool {
         let mut standing = self.server.health.watch();
         let mut link = self.server.link.watch();
         loop {

@@ -59,9 +59,11 @@ pub(crate) struct StreamReplica {
 #[derive(Debug, Deserialize)]
 pub(crate) struct StreamState {
     #[serde(default)]
-    first_seq: u64,
+    pub(crate) first_seq: u64,
     #[serde(default)]
     first_ts: String,
+    #[serde(default)]
+    last_ts: String,
     pub(crate) last_seq: u64,
     pub(crate) messages: u64,
     pub(crate) bytes: u64,
@@ -76,11 +78,30 @@ impl StreamInfo {
 
     /// The time at which the oldest message was stored, if the stream has dropped older ones.
     pub(crate) fn begins_at(&self) -> Option<SystemTime> {
-        let oldest = async_nats::datetime::parse_rfc3339(&self.state.first_ts).ok();
-        let since = oldest.and_then(|at| u64::try_from(at.unix_timestamp_nanos()).ok());
-        let oldest = since.map_or_else(SystemTime::now, |nanos| UNIX_EPOCH + Duration::from_nanos(nanos));
-        (self.state.first_seq > 1).then_some(oldest)
+        (self.state.first_seq > 1).then(|| self.oldest().unwrap_or_else(SystemTime::now))
     }
+
+    /// The timestamp of the oldest message. `None` if the stream is empty.
+    pub(crate) fn oldest(&self) -> Option<SystemTime> {
+        parse_time(&self.state.first_ts).filter(|_| self.state.messages > 0)
+    }
+
+    /// The sequence number and timestamp of the newest message. `None` if the stream is empty.
+    pub(crate) fn newest(&self) -> Option<(u64, SystemTime)> {
+        let stored = parse_time(&self.state.last_ts).filter(|_| self.state.messages > 0)?;
+        Some((self.state.last_seq, stored))
+    }
+
+    /// The lowest sequence number that the stream has not dropped.
+    pub(crate) fn first_kept(&self) -> u64 {
+        self.state.first_seq.max(1)
+    }
+}
+
+/// Parses a timestamp of the JetStream API.
+pub(crate) fn parse_time(text: &str) -> Option<SystemTime> {
+    let nanos = async_nats::datetime::parse_rfc3339(text).ok()?.unix_timestamp_nanos();
+    Some(UNIX_EPOCH + Duration::from_nanos(nanos.try_into().ok()?))
 }
 
 /// The time for which a node's claim of its id outlives its last start; one that is gone is claimed again.

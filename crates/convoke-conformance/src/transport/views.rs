@@ -71,3 +71,32 @@ pub async fn a_view_is_caught_up_when_what_was_stored_is_handled<F: Fixture>(fix
     gate.open();
     caught_up(&listener).await;
 }
+
+pub async fn a_view_is_not_caught_up_before_it_has_what_was_published_during_its_replay<F: Fixture>(
+    fixture: &F,
+) {
+    let only = node(fixture, "n1").await;
+    publish(&*only, ["stored"]).await;
+    let gates = [Gate::closed(), Gate::closed()];
+    let held = gates.clone();
+    let listener = Listener::settling(move |incoming| {
+        let gate = held[usize::from(text(&incoming.payload) != "stored")].clone();
+        Box::pin(async move {
+            gate.pass().await;
+            Settled::Done
+        })
+    });
+    consume(&*only, Subscription::View, listener.clone()).await;
+    listener.has_seen(1).await;
+    publish(&*only, ["meanwhile"]).await;
+    listener.has_seen(2).await;
+    tokio::time::sleep(std::time::Duration::from_millis(400)).await; // the length of the replay is what is tested
+    gates[0].open();
+    // Another view's whole replay leaves time for a report that comes too early.
+    let (second, other) = (node(fixture, "n2").await, Listener::done());
+    consume(&*second, Subscription::View, other.clone()).await;
+    caught_up(&other).await;
+    assert_eq!(listener.caught_up_count(), 0, "an event of the replay's time is not handled yet");
+    gates[1].open();
+    caught_up(&listener).await;
+}

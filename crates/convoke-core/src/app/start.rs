@@ -19,7 +19,7 @@ use crate::{
     log_limit::OutageLines,
     mediator::RetryBudget,
     metrics::{self, CallMetrics},
-    node::{FailingHandlers, HealthCheck, LastFine, NodeInner},
+    node::{FailingHandlers, HealthCheck, LastFine, NodeInner, StreamGaps},
     outbox::OutboxRelay,
     registry::RegisteredHandler,
     report::{NodeActivity, NodeInspector},
@@ -103,10 +103,10 @@ impl Built {
         let activity = NodeActivity::of(endpoints.clone());
         let (events, requests): (Vec<_>, Vec<_>) =
             endpoints.into_iter().partition(|endpoint| endpoint.info.kind == MessageKind::Event);
-        // The jobs first: a node that may not handle its commands, as another service does, ends its start there, and has
-        // handled no event.
         let mut consumers = Vec::from_iter(jobs(&requests));
         consumers.extend(by_subscription(events));
+        // A node's first start begins at the end of the stream. Fix that point before any other handler can publish.
+        consumers.sort_by_key(|(subscription, _)| *subscription != Subscription::Node);
         let needs_stores = consumers.iter().any(|(subscription, _)| *subscription != Subscription::View)
             || requests.iter().any(|endpoint| endpoint.info.idempotent);
         let inner = Arc::new(NodeInner {
@@ -119,6 +119,7 @@ impl Built {
             awaited,
             views_begin: OnceLock::new(),
             announced: watch::Sender::new(false),
+            drained: AtomicBool::new(false),
             forwarded: OnceLock::new(),
             shared: NodeShared {
                 identity,
@@ -135,6 +136,7 @@ impl Built {
             health_checks,
             last_fine: LastFine::default(),
             failing: FailingHandlers::default(),
+            gaps: StreamGaps::default(),
         });
         metrics::register_metrics(&inner);
         inner.transport.inspected_by(NodeInspector::new(&inner));

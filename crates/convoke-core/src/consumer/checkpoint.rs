@@ -1,28 +1,28 @@
-//! Which events each handler of this node has handled: in memory, and in one small record that is written
-//! before an event is acknowledged, many events with one write.
+//! Loads and saves a node's checkpoint. It is saved before events are acknowledged, many events with one write.
 mod group_commit;
+mod progress;
 mod ranges;
 
 use std::{
-    borrow::Cow,
-    collections::{BTreeMap, BTreeSet},
-    mem,
     ops::RangeInclusive,
     sync::{Arc, MutexGuard},
     time::Duration,
 };
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 use tokio::{
     sync::OnceCell,
     time::{Instant, sleep_until},
 };
 use tracing::{error, warn};
 
-use self::{group_commit::WriteTurns, ranges::NumberRanges};
+pub(super) use self::progress::EventPlace;
+use self::{
+    group_commit::WriteTurns,
+    progress::{Adopted, EncodedProgress, Progress},
+};
 use crate::{
-    Codec, CompletionRecord, Limits, Position, StagedRow, StoreError, Writes,
+    CompletionRecord, ResumePoint, StagedRow, StoreError, StreamNotice, Writes,
     backend::sync::Mutex,
     outbox::{CommitError, RecordedUnit, UnitOfWork, rows_of},
     shared::{AWAY_PAUSE, NodeShared},
@@ -50,25 +50,26 @@ pub(super) struct NodeCheckpoint {
 
 #[derive(Default)]
 struct CheckpointState {
-    epoch: u64,
-    /// Events whose handlers are all done.
-    done: NumberRanges,
-    /// Handlers that are done with an event whose other handlers are not.
-    partial: BTreeMap<u64, BTreeSet<String>>,
+    progress: Progress,
     changes: u64,
     written: u64,
     /// The time at which the next write should begin, after one that told of many changes.
     next_write: Option<Instant>,
     /// The rows that handlers staged whose checkpoint is not written yet, in order: they are recorded with them.
     rows: Vec<StagedRow>,
+    /// True once the transport has said where it starts.
+    is_resumed: bool,
+    /// True from when the store turns out to have lost writes until the transport has gone back to what it has.
+    needs_resume: bool,
 }
 
-/// The record as it is written.
-#[derive(Serialize, Deserialize)]
-struct CheckpointRecord<'a> {
-    epoch: u64,
-    done: Vec<(u64, u64)>,
-    partial: Cow<'a, BTreeMap<u64, BTreeSet<String>>>,
+/// A handler whose own writes commit with the checkpoint. It counts as done only once they have.
+#[derive(Clone, Copy)]
+struct HandlerCommit<'a> {
+    place: EventPlace,
+    handler: &'a str,
+    rows: &'a [StagedRow],
+    writes: &'a [Writes],
 }
 
 impl NodeCheckpoint {
@@ -83,23 +84,14 @@ impl NodeCheckpoint {
         }
     }
 
-    /// Makes ready for an event. Reads the record at the first one; `false` when the node stops before that.
-    pub(super) async fn open(&self, position: Position, node: &NodeShared) -> bool {
+    /// Prepares for an event, and loads the record at the first one. Returns `false` if the event must be handed back.
+    pub(super) async fn open(&self, place: EventPlace, node: &NodeShared) -> bool {
         if !self.load_once(node).await {
             return false;
         }
         let mut state = self.state();
-        if state.epoch != position.epoch {
-            // Another stream took its place: its numbers mean other events.
-            *state = CheckpointState {
-                epoch: position.epoch,
-                changes: state.changes,
-                written: state.written,
-                rows: mem::take(&mut state.rows),
-                ..CheckpointState::default()
-            };
-        }
-        true
+        state.progress.open(place);
+        !state.needs_resume
     }
 
     /// Reads the record if it was not read yet; `false` when the node stops before that.
@@ -110,19 +102,12 @@ impl NodeCheckpoint {
     async fn load(&self, node: &NodeShared) -> Result<(), ()> {
         while !node.is_stopping() {
             match node.stores.inbox.load(&self.scope).await {
-                Ok(None) => return Ok(()),
-                Ok(Some((bytes, version))) => {
-                    match Codec::MessagePack.decode::<CheckpointRecord<'_>>(&bytes, &Limits::default()) {
-                        Ok(record) => self.state().restore(record),
-                        Err(error) => {
-                            error!(%error, scope = &*self.scope, "the checkpoint is unreadable: events may repeat")
-                        }
-                    }
-                    *self.turns.lock().await.version = Some(version);
+                Ok(stored) => {
+                    self.adopt(stored.as_ref());
                     return Ok(());
                 }
                 Err(error) => {
-                    warn!(%error, "the checkpoint cannot be read, events wait");
+                    warn!(%error, "failed to read the checkpoint; events are delayed");
                     node.pause(AWAY_PAUSE).await;
                 }
             }
@@ -130,39 +115,70 @@ impl NodeCheckpoint {
         Err(())
     }
 
-    /// Returns `true` if the handler is done with the event.
-    pub(super) fn contains(&self, position: Position, handler: &str) -> bool {
-        let state = self.state();
-        state.done.contains(position.sequence)
-            || state.partial.get(&position.sequence).is_some_and(|done| done.contains(handler))
+    fn adopt(&self, stored: Option<&(Bytes, u64)>) {
+        let mut state = self.state();
+        match state.progress.adopt(stored) {
+            Adopted::Merged => {}
+            Adopted::Older => {
+                state.needs_resume = state.is_resumed;
+                error!(scope = &*self.scope, "the store has lost writes to the checkpoint; was it restored?");
+            }
+            Adopted::Unreadable => {
+                error!(scope = &*self.scope, "failed to decode the checkpoint; events may be handled again")
+            }
+        }
     }
 
-    /// Returns `true` if the handler is done with an event that may be of a stream that is gone.
-    pub(super) fn contains_of_epoch(&self, position: Position, handler: &str) -> bool {
-        self.state().epoch == position.epoch && self.contains(position, handler)
+    /// The point from which the node continues. `None` if there is no checkpoint, or if the node is stopping.
+    pub(super) async fn resume_point(&self, node: &NodeShared) -> Option<ResumePoint> {
+        self.load_once(node).await.then_some(())?;
+        let mut state = self.state();
+        // A store that ends with the node has only the checkpoints that were saved with staged messages.
+        let is_reliable = state.is_resumed || node.stores.inbox.outlives_node();
+        state.progress.resume_point().filter(|_| is_reliable)
+    }
+
+    pub(super) fn needs_resume(&self) -> bool {
+        self.state().needs_resume
+    }
+
+    pub(super) fn notice(&self, notice: StreamNotice) {
+        let mut state = self.state();
+        match notice {
+            StreamNotice::Resumed(point) => {
+                (state.is_resumed, state.needs_resume) = (true, false);
+                state.changes += u64::from(state.progress.resume(point));
+                return;
+            }
+            StreamNotice::Replaced(from) => state.progress.replace(from),
+            StreamNotice::Skipped(position) => state.progress.skip(position),
+            StreamNotice::Gap(_) => return,
+        }
+        state.changes += 1;
+    }
+
+    /// Returns `true` if the handler is done with the event.
+    pub(super) fn contains(&self, place: EventPlace, handler: &str) -> bool {
+        self.state().progress.contains(place, handler)
     }
 
     /// Notes that the handler is done with the event.
-    pub(super) fn handler_done(&self, position: Position, handler: &str) {
+    pub(super) fn handler_done(&self, place: EventPlace, handler: &str) {
         let mut state = self.state();
-        state.partial.entry(position.sequence).or_default().insert(handler.into());
+        state.progress.handler_done(place, handler);
         state.changes += 1;
     }
 
     /// Notes that all handlers are done with the event.
-    pub(super) fn event_done(&self, position: Position) {
+    pub(super) fn event_done(&self, place: EventPlace) {
         let mut state = self.state();
-        state.partial.remove(&position.sequence);
-        state.done.insert(position.sequence);
+        state.progress.event_done(place);
         state.changes += 1;
     }
 
     /// Notes that the stream has nothing for this node at these sequences: without gaps the record stays small.
     pub(super) fn pass_over(&self, epoch: u64, places: RangeInclusive<u64>) {
-        let mut state = self.state();
-        if state.epoch == epoch {
-            state.done.insert_all(places);
-        }
+        self.state().progress.pass_over(epoch, places);
     }
 
     /// The scope of the checkpoint: the node it belongs to.
@@ -174,7 +190,7 @@ impl NodeCheckpoint {
     /// means that the node stops.
     pub(super) async fn add_staged(
         &self,
-        position: Position,
+        place: EventPlace,
         handler: &str,
         staging: &StagedMessages,
         at_once: bool,
@@ -182,81 +198,46 @@ impl NodeCheckpoint {
     ) -> Result<RecordedUnit, CommitError> {
         let rows = rows_of(staging)?;
         if !staging.writes.is_empty() {
-            return self.add_with_writes((position, handler), rows, &staging.writes, node).await;
+            return self
+                .commit(HandlerCommit { place, handler, rows: &rows, writes: &staging.writes }, node)
+                .await;
         }
-        self.add_with_rows(position, handler, rows);
+        {
+            // Under one lock, so that no write takes the handler without its rows.
+            let mut state = self.state();
+            state.rows.extend(rows);
+            state.progress.handler_done(place, handler);
+            state.changes += 1;
+        }
         if !at_once || self.save(node).await {
             return Ok(RecordedUnit::default()); // whoever writes the checkpoint hands the rows to the relay
         }
         Err(CommitError::Unavailable(StoreError::unavailable("the node stops")))
     }
 
-    /// Adds the handler and its rows together, so that no write takes the one without the other. Answers how many rows lie
-    /// before these.
-    fn add_with_rows(&self, position: Position, handler: &str, rows: Vec<StagedRow>) -> usize {
-        let mut state = self.state();
-        let before = state.rows.len();
-        state.rows.extend(rows);
-        state.partial.entry(position.sequence).or_default().insert(handler.into());
-        state.changes += 1;
-        before
-    }
-
     /// Writes the checkpoint for this handler alone: an application's writes have conditions, and those of one event must
     /// not keep others from their checkpoint.
-    async fn add_with_writes(
+    async fn commit(
         &self,
-        (position, handler): (Position, &str),
-        rows: Vec<StagedRow>,
-        writes: &[Writes],
+        commit: HandlerCommit<'_>,
         node: &NodeShared,
     ) -> Result<RecordedUnit, CommitError> {
-        let mut writing = self.turns.lock_for_handler().await;
-        if self.contains_of_epoch(position, handler) {
-            return Err(CommitError::Conflict); // another process has handled it, as a write found out meanwhile
+        let _turn = self.turns.lock_for_handler().await;
+        if self.needs_resume() || self.contains(commit.place, commit.handler) {
+            return Err(CommitError::Conflict); // an earlier write found another record in the store
         }
-        let count = rows.len();
-        let before = self.add_with_rows(position, handler, rows); // nobody else writes while the lock is held
         loop {
-            match self.write(&mut writing.version, writes, node).await {
+            match self.write(Some(commit), node).await {
                 Ok(recorded) => return Ok(recorded),
                 // without room others may still be acknowledged: whoever waits for it does so without the lock
                 Err(error)
                     if error.is_final() || matches!(error, CommitError::Full) || node.is_stopping() =>
                 {
-                    self.take_back((position, handler), before, count);
-                    if matches!(error, CommitError::Conflict) {
-                        self.merge_stored(&mut writing.version, node).await;
-                    }
                     return Err(error);
                 }
                 Err(_) => node.pause(AWAY_PAUSE).await,
             }
         }
-    }
-
-    /// Adds what another process has handled for this node, while this one stood still.
-    async fn merge_stored(&self, version: &mut Option<u64>, node: &NodeShared) {
-        let Ok(Some((bytes, stored))) = node.stores.inbox.load(&self.scope).await else { return };
-        if self.merge_record(&bytes) {
-            *version = Some(stored);
-        }
-    }
-
-    /// Adds the events of a stored checkpoint to those in memory. `false`: it is unreadable.
-    fn merge_record(&self, bytes: &[u8]) -> bool {
-        let record = Codec::MessagePack.decode::<CheckpointRecord<'_>>(bytes, &Limits::default());
-        record.map(|record| self.state().merge(record)).is_ok()
-    }
-
-    /// Undoes `add_with_rows` after a failed write.
-    fn take_back(&self, (position, handler): (Position, &str), at: usize, rows: usize) {
-        let mut state = self.state();
-        state.rows.drain(at..at + rows);
-        if let Some(done) = state.partial.get_mut(&position.sequence) {
-            done.remove(handler);
-        }
-        state.changes += 1;
     }
 
     /// Writes the checkpoint down, also for whoever else waits. `false` when the node stops first.
@@ -265,16 +246,13 @@ impl NodeCheckpoint {
             return true;
         }
         let wanted = self.state().changes;
-        while !node.is_stopping() || self.state().written < wanted {
-            if self.state().written >= wanted {
-                return true;
-            }
-            let Some(mut writing) = self.turns.lock_or_ended().await else { continue };
+        while self.state().written < wanted {
+            let Some(turn) = self.turns.lock_or_ended().await else { continue };
             let next_write = self.state().next_write.take();
             if let Some(at) = next_write {
                 sleep_until(at).await;
             }
-            let write = self.write(&mut writing.version, &[], node);
+            let write = self.write(None, node);
             let written = if node.stores.inbox.has_one_writer() {
                 tokio::select! {
                     biased;
@@ -285,12 +263,13 @@ impl NodeCheckpoint {
             } else {
                 write.await
             };
-            drop(writing);
+            drop(turn);
             match written {
                 Ok(recorded) => {
                     node.relay_rows(recorded).await;
                     return true;
                 }
+                Err(CommitError::StaleVersion) => {} // the other record is merged, so the next write has its content
                 Err(_) if node.is_stopping() => return false,
                 Err(_) => node.pause(AWAY_PAUSE).await,
             }
@@ -298,52 +277,51 @@ impl NodeCheckpoint {
         true
     }
 
-    /// Writes the checkpoint once, with the rows that handlers staged and these writes.
+    /// Writes the checkpoint once, with the rows that handlers staged. The caller has the write turn.
     async fn write(
         &self,
-        version: &mut Option<u64>,
-        writes: &[Writes],
+        commit: Option<HandlerCommit<'_>>,
         node: &NodeShared,
     ) -> Result<RecordedUnit, CommitError> {
-        let (changes, bytes, rows) = self.encoded();
-        let (scope, count) = (&*self.scope, rows.len());
-        let record = |expected| CompletionRecord::Checkpoint { scope, record: &bytes, expected };
-        let mut unit = UnitOfWork { record: record(*version), rows, writes };
+        let (changes, mut rows, EncodedProgress { bytes, expected }) = {
+            let mut state = self.state();
+            let with = commit.map(|commit| (commit.place, commit.handler));
+            (state.changes, state.rows.clone(), state.progress.encode(self.ranges_written_max, with))
+        };
+        let (scope, shared_rows) = (&*self.scope, rows.len());
+        rows.extend_from_slice(commit.map_or(&[], |commit| commit.rows));
+        let record = CompletionRecord::Checkpoint { scope, record: &bytes, expected };
+        let mut unit = UnitOfWork { record, rows, writes: commit.map_or(&[], |commit| commit.writes) };
         loop {
             let error = match unit.commit(node).await {
                 Ok(recorded) => {
-                    *version = Some(recorded.version);
-                    self.note_written(changes, count);
+                    self.note_written(recorded.version, (changes, shared_rows), commit);
                     return Ok(recorded);
                 }
-                Err(CommitError::StaleVersion) => match node.stores.inbox.load(scope).await {
-                    // Our own write, whose answer was lost. A sweep finds its rows.
-                    Ok(Some((found, new))) if found == bytes => {
-                        *version = Some(new);
-                        self.note_written(changes, count);
-                        return Ok(RecordedUnit::default());
-                    }
-                    Ok(found) => {
-                        warn!(scope, "another process wrote this node's checkpoint");
-                        *version = found.as_ref().map(|(_, version)| *version);
-                        if !writes.is_empty() {
-                            return Err(CommitError::Conflict); // it may have handled this event
+                Err(rejected @ (CommitError::StaleVersion | CommitError::Conflict)) => {
+                    match node.stores.inbox.load(scope).await {
+                        // Our own write, whose answer was lost. A sweep finds its rows.
+                        Ok(Some((found, version))) if found == bytes => {
+                            self.note_written(version, (changes, shared_rows), commit);
+                            return Ok(RecordedUnit::default());
                         }
-                        // The last commit of a killed process can arrive after its successor has read the checkpoint.
-                        if let Some((found, _)) = found {
-                            self.merge_record(&found);
+                        Ok(found) => {
+                            // The last commit of a killed process can arrive after its successor has read the checkpoint.
+                            if found.as_ref().map(|(_, version)| *version) != expected {
+                                warn!(scope, "another process wrote this node's checkpoint");
+                                self.adopt(found.as_ref());
+                            }
+                            // A handler's transaction is gone, and the other process may have handled its event.
+                            return Err(if commit.is_some() { CommitError::Conflict } else { rejected });
                         }
-                        unit.record = record(*version);
-                        continue;
+                        Err(error) => error.into(),
                     }
-                    Err(error) => error.into(),
-                },
-                Err(CommitError::Conflict) => return Err(CommitError::Conflict),
+                }
                 Err(error) => error,
             };
-            warn!(%error, "the checkpoint cannot be written, events wait for their acknowledgement");
+            warn!(%error, "failed to write the checkpoint; acknowledgements are delayed");
             // An application's writes may have been made. Only the same unit tells: a new one would find them in its way.
-            let may_be_made = matches!(error, CommitError::Unavailable(_)) && !writes.is_empty();
+            let may_be_made = matches!(error, CommitError::Unavailable(_)) && commit.is_some();
             if !may_be_made || node.is_stopping() {
                 return Err(error);
             }
@@ -351,45 +329,19 @@ impl NodeCheckpoint {
         }
     }
 
-    fn note_written(&self, changes: u64, rows: usize) {
+    fn note_written(&self, version: u64, (changes, rows): (u64, usize), commit: Option<HandlerCommit<'_>>) {
         let mut state = self.state();
+        state.progress.saved(version);
+        if let Some(commit) = commit {
+            state.progress.handler_done(commit.place, commit.handler);
+        }
         let many = changes.saturating_sub(state.written) >= CHANGES_MANY;
         state.next_write = many.then(|| Instant::now() + WRITE_PAUSE);
         state.written = changes;
         state.rows.drain(..rows); // what came since is behind them
     }
 
-    fn encoded(&self) -> (u64, Bytes, Vec<StagedRow>) {
-        let state = self.state();
-        let record = CheckpointRecord {
-            epoch: state.epoch,
-            done: state.done.newest(self.ranges_written_max),
-            partial: Cow::Borrowed(&state.partial),
-        };
-        let bytes = Codec::MessagePack.encode(&record).expect("numbers and names encode");
-        (state.changes, bytes, state.rows.clone())
-    }
-
     fn state(&self) -> MutexGuard<'_, CheckpointState> {
         self.state.lock()
-    }
-}
-
-impl CheckpointState {
-    fn merge(&mut self, record: CheckpointRecord<'_>) {
-        if record.epoch != self.epoch {
-            return;
-        }
-        record.done.into_iter().for_each(|(first, last)| self.done.insert_all(first..=last));
-        for (sequence, handlers) in record.partial.into_owned() {
-            self.partial.entry(sequence).or_default().extend(handlers);
-        }
-        self.changes += 1;
-    }
-
-    fn restore(&mut self, record: CheckpointRecord<'_>) {
-        self.epoch = record.epoch;
-        self.partial = record.partial.into_owned();
-        self.done = record.done.into_iter().collect();
     }
 }

@@ -56,11 +56,14 @@ pub struct Dependency {
     pub problem: Option<String>,
     /// True if the problem stays until somebody changes something.
     pub failed: bool,
+    /// True if the problem is an incident that is over, such as a gap in the event stream. The one-line summary that
+    /// [`Health`] displays leaves it out.
+    pub past: bool,
 }
 
 impl Dependency {
     pub(super) fn new(name: impl Into<String>, needed: bool, problem: Option<String>) -> Self {
-        Self { name: name.into(), needed, problem, failed: false }
+        Self { name: name.into(), needed, problem, failed: false, past: false }
     }
 
     /// Adds what another part of the node says of the same thing.
@@ -71,6 +74,7 @@ impl Dependency {
             _ => self.needed || other.needed,
         };
         self.failed |= other.failed;
+        self.past &= other.past;
         self.problem = match (self.problem.take(), other.problem) {
             (Some(one), Some(another)) if one != another => Some(format!("{one}; {another}")),
             (one, another) => one.or(another),
@@ -147,8 +151,12 @@ impl fmt::Display for Health {
         if self.stopping {
             return f.write_str("stopping");
         }
-        let mut problems =
-            self.dependencies.iter().filter_map(|d| Some((&d.name, d.problem.as_ref()?))).peekable();
+        let mut problems = self
+            .dependencies
+            .iter()
+            .filter(|d| !d.past)
+            .filter_map(|d| Some((&d.name, d.problem.as_ref()?)))
+            .peekable();
         if problems.peek().is_none() {
             return f.write_str("ready");
         }
@@ -172,7 +180,13 @@ impl NodeLeadership {
             CoordinatorHealth::Degraded(sentence) => (Some(sentence), false),
             CoordinatorHealth::Down(sentence) => (Some(sentence), true),
         };
-        Dependency { name: "cluster".to_owned(), needed: self.needed && down, problem, failed: false }
+        Dependency {
+            name: "cluster".to_owned(),
+            needed: self.needed && down,
+            problem,
+            failed: false,
+            past: false,
+        }
     }
 }
 
@@ -184,7 +198,7 @@ impl NodeInner {
             TransportHealth::Down(sentence) => (true, Some(sentence), false),
             TransportHealth::Failed(sentence) => (true, Some(sentence), true),
         };
-        Dependency { name: self.transport.capability().name.to_owned(), needed, problem, failed }
+        Dependency { name: self.transport.capability().name.to_owned(), needed, problem, failed, past: false }
     }
 
     /// The store, and what the application named.
@@ -223,6 +237,7 @@ impl NodeInner {
                 format!("they lack what was published before {oldest}: the stream keeps no older events");
             dependencies.push(Dependency::new("views", false, Some(problem)));
         }
+        dependencies.extend(self.gaps.dependencies());
         dependencies.extend(self.failing.dependencies());
         dependencies.extend(self.leading.as_ref().map(NodeLeadership::dependency));
         let outbox = self.relay.as_ref().map(OutboxRelay::lag);

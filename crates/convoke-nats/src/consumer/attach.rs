@@ -1,58 +1,99 @@
 //! Makes sure that the server has the consumer, under its fixed name.
 
 use convoke_core::backend::transport::Subscription;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    AttachedConsumer, CEILING, COMPARED_BY_NODES_ALONE, ConsumerCursor, EventConsumer, IN_HAND, declaration,
+    AttachedConsumer, CEILING, COMPARED_BY_NODES_ALONE, ConsumerCursor, ConsumerInfo, EventConsumer, IN_HAND,
+    ReadPosition, TypePositions, declaration, info::READ_UNTIL,
 };
 use crate::{
     Error,
     api::{self, ApiError},
     declare::StreamInfo,
     diff,
-    subjects::{ADVISORY, StreamSource},
+    subjects::{ADVISORY, ConsumerPartitions, StreamSource},
 };
-
-#[derive(Debug, Deserialize)]
-pub(super) struct ConsumerInfo {
-    config: Value,
-    #[serde(default)]
-    num_pending: u64,
-    #[serde(default)]
-    num_ack_pending: u64,
-}
 
 impl EventConsumer {
     /// Attaches to the stream.
     pub(super) async fn attach(&self, cursor: &mut ConsumerCursor) -> Result<AttachedConsumer, Error> {
+        if self.resumes() {
+            return self.resume(cursor).await;
+        }
+        if self.partitions == ConsumerPartitions::Unkeyed {
+            return self.attach_unkeyed(cursor).await;
+        }
         let stream = self.names.stream(self.source);
         let state = self.stream_state(&stream, cursor).await?;
-        let epoch = state.epoch();
-        if let (Subscription::View, None, Some(oldest)) =
-            (&self.spec.subscription, cursor.epoch, state.begins_at())
-        {
-            self.consume.begins_at(oldest);
-        }
         if self.spec.subscription == Subscription::View {
-            // it is of no use after a break: the server forgets what it sent into the dead link
-            self.remove(&stream, &self.name).await?;
+            return self.attach_view(&stream, &state, cursor).await;
         }
-        let (name, info) = match self.resumes() {
-            true => self.resume(&stream, state.state.last_seq, cursor).await?,
-            false => (self.name.clone(), self.find_or_create(&stream, cursor).await?),
-        };
-        cursor.epoch = Some(epoch);
-        cursor.caught_up.attached(info.num_pending + info.num_ack_pending, state.state.last_seq);
-        Ok(AttachedConsumer { name, inbox: self.server.link.client().new_inbox(), epoch })
+        let info = self.find_or_create(&stream, cursor).await?;
+        Ok(AttachedConsumer { position: None, ..self.attached(&state, &info, 0, cursor) })
     }
 
-    async fn find_or_create(&self, stream: &str, cursor: &ConsumerCursor) -> Result<ConsumerInfo, Error> {
+    async fn attach_view(
+        &self,
+        stream: &str,
+        state: &StreamInfo,
+        cursor: &mut ConsumerCursor,
+    ) -> Result<AttachedConsumer, Error> {
+        if let (None, Some(oldest)) = (cursor.epoch, state.begins_at()) {
+            self.consume.begins_at(oldest);
+        }
+        let replaced = self.find_replacement(state, cursor.resume_point(), cursor).await?;
+        let read_until = cursor.read_until.map(|read| if replaced.is_some() { 0 } else { read });
+        let start = self.start_within(state, cursor.last_seen.map_or(1, |last| last + 1), read_until).await?;
+        // it is of no use after a break: the server forgets what it sent into the dead link
+        self.remove(stream, &self.name).await?;
+        let mut config = self.config();
+        config["deliver_policy"] = "by_start_sequence".into();
+        config["opt_start_seq"] = start.into();
+        let info = self.write(stream, &self.name, config, "create").await?;
+        cursor.read_until = Some(read_until.unwrap_or(0).max(start - 1));
+        Ok(self.attached(state, &info, start, cursor))
+    }
+
+    /// Ends an attach to a consumer whose next delivery is at or after `start`.
+    pub(super) fn attached(
+        &self,
+        stream: &StreamInfo,
+        info: &ConsumerInfo,
+        start: u64,
+        cursor: &mut ConsumerCursor,
+    ) -> AttachedConsumer {
+        (cursor.epoch, cursor.newest) = (Some(stream.epoch()), stream.newest());
+        cursor.caught_up.aim(info.waiting(), stream.state.last_seq);
+        let (kept, shared) =
+            (stream.first_kept()..=stream.state.last_seq, self.partitions == ConsumerPartitions::Unkeyed);
+        AttachedConsumer {
+            name: info.name.clone(),
+            inbox: self.server.link.client().new_inbox(),
+            epoch: stream.epoch(),
+            position: Some(ReadPosition::new(start, kept, info.num_pending, shared)),
+            handled: TypePositions::of(info),
+            acknowledged: 0,
+        }
+    }
+
+    /// Records in the consumer's metadata that no event up to `sequence` is still to be delivered.
+    pub(super) async fn note_read_until(&self, name: &str, sequence: u64) -> Result<(), Error> {
+        let stream = self.names.stream(self.source);
+        let mut config = self.progress(&stream, name).await?.config;
+        config["metadata"][READ_UNTIL] = sequence.to_string().into();
+        self.write(&stream, name, config, "update").await.map(drop)
+    }
+
+    pub(super) async fn find_or_create(
+        &self,
+        stream: &str,
+        cursor: &ConsumerCursor,
+    ) -> Result<ConsumerInfo, Error> {
         let verb = format!("CONSUMER.INFO.{stream}.{}", self.name);
         match self.server.requests.api::<ConsumerInfo>(&verb, &Value::Null).await {
             Ok(info) => self.compare(stream, info, cursor).await,
-            Err(error) if error.err_code() == api::CONSUMER_NOT_FOUND => self.create(stream, cursor).await,
+            Err(error) if error.err_code() == api::CONSUMER_NOT_FOUND => self.create(stream).await,
             Err(error) => Err(self.failed(&error)),
         }
     }
@@ -67,12 +108,8 @@ impl EventConsumer {
             self.server.requests.api::<StreamInfo>(&format!("STREAM.INFO.{stream}"), &Value::Null).await;
         let state = asked.map_err(|error| self.failed(&error))?;
         if cursor.epoch.is_some_and(|known| known != state.epoch()) {
-            tracing::warn!(
-                consumer = self.name,
-                stream,
-                "the stream is another one: it is read from its start"
-            );
-            (cursor.last_seen, cursor.suspects_until) = (Some(0), 0);
+            tracing::warn!(consumer = self.name, stream, "the stream was recreated or restored");
+            (cursor.suspects_until, cursor.first_end) = (0, None);
             // sequences start again: an acknowledgement for the old stream must not count for the new one
             std::mem::take(&mut cursor.flight).forget();
         }
@@ -93,20 +130,14 @@ impl EventConsumer {
         }
     }
 
-    async fn create(&self, stream: &str, cursor: &ConsumerCursor) -> Result<ConsumerInfo, Error> {
+    /// Starts at the beginning: a work queue holds only what is to be done, and a group's claims drop the repeats.
+    async fn create(&self, stream: &str) -> Result<ConsumerInfo, Error> {
         let mut config = self.config();
-        match cursor.last_seen {
-            // what is in a stream of jobs is to be done, wherever we stopped
-            Some(last) if self.source == StreamSource::Events => {
-                config["deliver_policy"] = "by_start_sequence".into();
-                config["opt_start_seq"] = (last + 1).into();
-            }
-            _ => config["deliver_policy"] = "all".into(),
-        }
+        config["deliver_policy"] = "all".into();
         self.write(stream, &self.name, config, "create").await
     }
 
-    async fn compare(
+    pub(super) async fn compare(
         &self,
         stream: &str,
         info: ConsumerInfo,
@@ -125,17 +156,13 @@ impl EventConsumer {
         }
         // only at the first attach: nodes of two versions would else undo each other's change for ever
         let same_bounds = [CEILING, IN_HAND].iter().all(|bound| wanted[bound] == info.config[bound]);
-        if cursor.epoch.is_some() || filters(&info.config) == filters(&wanted) && same_bounds {
+        if cursor.epoch.is_some() || same_bounds {
             return Ok(info);
         }
-        tracing::info!(consumer = self.name, before = ?filters(&info.config), now = ?filters(&wanted), "the consumer gets other messages, or other bounds, from now on");
+        tracing::info!(consumer = self.name, "updating the consumer's limits");
         let mut changed = info.config;
-        changed["filter_subjects"] = wanted["filter_subjects"].clone();
         for bound in [CEILING, IN_HAND] {
             changed[bound] = wanted[bound].clone();
-        }
-        if let Some(fields) = changed.as_object_mut() {
-            fields.remove("filter_subject");
         }
         self.write(stream, &self.name, changed, "update").await
     }
@@ -177,21 +204,13 @@ impl EventConsumer {
         if self.source == StreamSource::MaxDeliver {
             config[CEILING] = (-1).into(); // what this consumer gives up would be lost
         }
+        if self.is_unkeyed_successor(&self.name) {
+            config[CEILING] = (-1).into(); // members hand back the types that they lack; claims count the real attempts
+        }
         if self.in_order() || self.resumes() {
             config[IN_HAND] = (-1).into(); // one node reads this consumer, and limits its own pulls
         }
         config
-    }
-
-    fn handled_elsewhere(&self) -> Error {
-        let (stream, names) = (self.names.stream(self.source), self.spec.names.join(", "));
-        Error::refused(format!(
-            "another service than {} handles one of these commands as well: {names}. A command has one service: \
-             take the handler out of one of the two. When the other one does not handle it any more, restart its \
-             nodes; when it is gone, find its consumer with `nats consumer ls {stream}` and remove it with `nats \
-             consumer rm`",
-            self.names.service
-        ))
     }
 
     pub(super) fn failed(&self, error: &ApiError) -> Error {
@@ -199,21 +218,7 @@ impl EventConsumer {
             self.server.health.recheck();
             return Error::unavailable(format!("the stream {} is gone", self.names.stream(self.source)));
         }
-        if error.err_code() == api::FILTERS_OVERLAP {
-            return self.handled_elsewhere();
-        }
         let text = format!("the consumer {} cannot be declared: {error}", self.name);
         if error.is_temporary() { Error::unavailable(text) } else { Error::refused(text) }
     }
-}
-
-fn filters(config: &Value) -> Vec<String> {
-    let text = |value: &Value| value.as_str().filter(|text| !text.is_empty()).map(str::to_owned);
-    let mut all: Vec<_> = config["filter_subjects"]
-        .as_array()
-        .map(|list| list.iter().filter_map(text).collect())
-        .unwrap_or_default();
-    all.extend(text(&config["filter_subject"]));
-    all.sort();
-    all
 }

@@ -5,6 +5,7 @@ use std::{
         MutexGuard,
         atomic::{AtomicBool, Ordering},
     },
+    time::SystemTime,
 };
 
 use async_nats::Subject;
@@ -13,7 +14,7 @@ use tokio::sync::Notify;
 /// Events that were handed over and are not settled, by their place in the stream.
 #[derive(Debug, Default)]
 pub(super) struct UnsettledEvents {
-    events: Mutex<BTreeMap<u64, AckSubject>>,
+    events: Mutex<BTreeMap<u64, UnsettledEvent>>,
     /// The signal that an event was settled.
     pub(super) settled: Notify,
     /// True if an event was not handled, where order matters.
@@ -26,10 +27,21 @@ pub(super) struct AckSubject {
     pub(super) subject: Subject,
     /// The number of times that the message was delivered, this time included.
     pub(super) deliveries: i64,
+    /// The message's timestamp. After a restore, it tells two messages with one sequence number apart.
+    pub(super) stored: SystemTime,
+}
+
+#[derive(Debug)]
+struct UnsettledEvent {
+    ack: AckSubject,
+    /// The number of messages in flight under this sequence number.
+    messages: usize,
+    /// True if there were several. Their ends cannot be told apart, so none is acknowledged, and the newest comes again.
+    is_ambiguous: bool,
 }
 
 impl UnsettledEvents {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, AckSubject>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, UnsettledEvent>> {
         self.events.lock()
     }
     /// Begins an event, and returns `false` when it is in flight already. One that is in flight already was sent again
@@ -37,18 +49,31 @@ impl UnsettledEvents {
     pub(super) fn begin(&self, sequence: u64, ack: AckSubject) -> bool {
         match self.lock().entry(sequence) {
             Entry::Vacant(slot) => {
-                slot.insert(ack);
+                slot.insert(UnsettledEvent { ack, messages: 1, is_ambiguous: false });
                 true
             }
-            Entry::Occupied(mut slot) => {
-                slot.insert(ack);
-                false
+            Entry::Occupied(slot) => {
+                let known = slot.into_mut();
+                let is_new = known.ack.stored != ack.stored;
+                known.messages += usize::from(is_new);
+                known.is_ambiguous |= is_new;
+                known.ack = ack;
+                is_new
             }
         }
     }
     /// Ends an event, and returns the subject that acknowledges it.
     pub(super) fn end(&self, sequence: u64) -> Option<AckSubject> {
-        let ack = self.lock().remove(&sequence);
+        let ack = match self.lock().entry(sequence) {
+            Entry::Occupied(mut slot) if slot.get().messages > 1 => {
+                slot.get_mut().messages -= 1;
+                None
+            }
+            Entry::Occupied(slot) => {
+                Some(slot.remove()).filter(|event| !event.is_ambiguous).map(|event| event.ack)
+            }
+            Entry::Vacant(_) => None,
+        };
         self.settled.notify_one();
         ack
     }
@@ -76,6 +101,6 @@ impl UnsettledEvents {
     }
     /// The subjects at which to say that work goes on.
     pub(super) fn acks(&self) -> Vec<Subject> {
-        self.lock().values().map(|ack| ack.subject.clone()).collect()
+        self.lock().values().map(|event| event.ack.subject.clone()).collect()
     }
 }

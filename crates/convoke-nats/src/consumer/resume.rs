@@ -1,14 +1,18 @@
-//! A node reads on from the first event that it had not acknowledged.
+//! A node reads on from the first event that its consumer has not acknowledged or its checkpoint lacks, whichever is lower.
 //!
 //! What the server sent to a process that was killed, or into a connection that broke, would else come again after the ack
 //! wait, behind newer events of its key. So each attach makes a new consumer there, and removes the last one only then. What
 //! was handled and not acknowledged comes again, too: the node's record says that it is done.
 
-use convoke_core::backend::transport::Subscription;
+use convoke_core::backend::transport::{
+    Position, ResumePoint, Settled, StreamMark, StreamNotice, Subscription,
+};
+use serde_json::json;
 
-use super::{ConsumerCursor, EventConsumer, attach::ConsumerInfo, partition::ReadingProgress};
+use super::{AttachedConsumer, ConsumerCursor, ConsumerInfo, EventConsumer, info::READ_UNTIL};
 use crate::{
     Error,
+    declare::StreamInfo,
     max_deliver::{MaxDeliverAdvisory, MaxDeliverWatch},
     subjects::StreamSource,
 };
@@ -18,7 +22,7 @@ const CRASHES: &str = "convoke-crashes";
 
 /// The place at which a node goes on.
 #[derive(Debug, PartialEq, Eq)]
-struct ResumePoint {
+struct Resumption {
     start: u64,
     /// Processes in a row that ended with the same event in hand.
     crashes: u32,
@@ -26,13 +30,13 @@ struct ResumePoint {
     suspects_until: u64,
 }
 
-impl ReadingProgress {
+impl ConsumerInfo {
     /// `restarted`: whether another process of the node made the consumer. After `suspicious` crashes events are handed over
     /// one at a time, up to the last one that was in hand: the next crash shows which of them ends the node.
-    fn resumption(&self, restarted: bool, suspicious: u32) -> ResumePoint {
+    fn resumption(&self, restarted: bool, suspicious: u32) -> Resumption {
         let start = self.next_unacknowledged();
-        let known = self.config["metadata"][CRASHES].as_str().and_then(|text| text.parse().ok()).unwrap_or(0);
-        let stands_still = self.config["opt_start_seq"].as_u64() == Some(start);
+        let known = self.metadata(CRASHES).unwrap_or(0);
+        let stands_still = self.ack_floor.consumer_seq == 0;
         let crashes = match (self.num_ack_pending, restarted) {
             (0, _) => 0,
             (_, false) => known,
@@ -40,7 +44,7 @@ impl ReadingProgress {
             (_, true) => known.clamp(1, suspicious), // it was another event's fault, or still is one's
         };
         let suspects_until = if crashes < suspicious { 0 } else { self.delivered.stream_seq };
-        ResumePoint { start, crashes, suspects_until }
+        Resumption { start, crashes, suspects_until }
     }
 }
 
@@ -50,45 +54,73 @@ impl EventConsumer {
         self.spec.subscription == Subscription::Node && self.source == StreamSource::Events
     }
 
-    /// Makes the node's next consumer, and removes the one before. Answers its name.
-    pub(super) async fn resume(
-        &self,
-        stream: &str,
-        last_stored: u64,
-        cursor: &mut ConsumerCursor,
-    ) -> Result<(String, ConsumerInfo), Error> {
+    /// Makes the node's next consumer, and removes the one before.
+    pub(super) async fn resume(&self, cursor: &mut ConsumerCursor) -> Result<AttachedConsumer, Error> {
+        let stream = self.names.stream(self.source);
+        let state = self.stream_state(&stream, cursor).await?;
+        let first_end = *cursor.first_end.get_or_insert(state.state.last_seq);
+        let checkpoint = self.consume.resume_point().await;
+        let replaced_from =
+            self.find_replacement(&state, checkpoint.or(cursor.resume_point()), cursor).await?;
         let prefix = format!("{}=", self.name);
-        let before = self.generations(stream, &prefix).await?;
+        let before = self.generations(&stream, &prefix).await?;
+        let saved = checkpoint.map(|checkpoint| checkpoint.next.sequence);
+        let (mut crashes, mut acknowledged) = (0, 0);
+        let (next, read_until) = if let Some(last) = before.last() {
+            let previous = self.progress(&stream, &format!("{prefix}{last}")).await?;
+            let resumption = self.resumption(&stream, &previous, cursor).await?;
+            (crashes, cursor.suspects_until) = (resumption.crashes, resumption.suspects_until);
+            let skips_culprit = resumption.start > previous.next_unacknowledged();
+            match saved.filter(|saved| *saved < resumption.start && !skips_culprit) {
+                Some(saved) => {
+                    acknowledged = resumption.start.min(replaced_from.unwrap_or(u64::MAX));
+                    (saved, previous.read_until().map(|_| 0))
+                }
+                None => (resumption.start, previous.read_until()),
+            }
+        } else {
+            let read = cursor.flight.oldest().or(cursor.last_seen.map(|last| last + 1));
+            (saved.or(read).or(replaced_from).unwrap_or(first_end + 1), Some(0))
+        };
+        let (next, read_until) = replaced_from.map_or((next, read_until), |from| (next.min(from), Some(0)));
+        let start = self.start_within(&state, next, read_until).await?;
+        self.save_start(&state, start).await?;
         let name = format!("{prefix}{}", before.last().map_or(0, |last| last + 1));
         let mut config = self.config();
         config["name"] = name.as_str().into();
         config["durable_name"] = name.as_str().into();
-        let start = match before.last() {
-            Some(last) => {
-                let resumption = self.resumption(stream, &format!("{prefix}{last}"), cursor).await?;
-                cursor.suspects_until = resumption.suspects_until;
-                config["metadata"] = [(CRASHES, resumption.crashes.to_string())].into_iter().collect();
-                resumption.start
-            }
-            // a node begins with what comes
-            None => cursor.flight.oldest().unwrap_or(cursor.last_seen.unwrap_or(last_stored) + 1),
-        };
         config["deliver_policy"] = "by_start_sequence".into();
         config["opt_start_seq"] = start.into();
-        let info = self.write(stream, &name, config, "create").await?;
+        let read_until = read_until.unwrap_or(state.state.last_seq);
+        config["metadata"] = json!({CRASHES: crashes.to_string(), READ_UNTIL: read_until.to_string()});
+        let info = self.write(&stream, &name, config, "create").await?;
         for older in before {
-            self.remove(stream, &format!("{prefix}{older}")).await?;
+            self.remove(&stream, &format!("{prefix}{older}")).await?;
         }
-        Ok((name, info))
+        cursor.last_seen.get_or_insert(start - 1);
+        Ok(AttachedConsumer { acknowledged, ..self.attached(&state, &info, start, cursor) })
+    }
+
+    /// Saves the start in the checkpoint, which decides if the consumer is lost.
+    async fn save_start(&self, stream: &StreamInfo, start: u64) -> Result<(), Error> {
+        let at = |sequence| Position { epoch: stream.epoch(), sequence };
+        let newest = stream.newest().map(|(sequence, stored)| StreamMark::new(at(sequence), stored));
+        self.consume.notice(StreamNotice::Resumed(ResumePoint::new(at(start), newest)));
+        if self.consume.resume_point().await.is_none() {
+            return Ok(());
+        }
+        match self.consume.save_checkpoint().await {
+            Settled::Done if !self.consume.needs_resume() => Ok(()),
+            _ => Err(Error::unavailable("failed to save the checkpoint")),
+        }
     }
 
     async fn resumption(
         &self,
         stream: &str,
-        name: &str,
+        progress: &ConsumerInfo,
         cursor: &ConsumerCursor,
-    ) -> Result<ResumePoint, Error> {
-        let progress = self.progress(stream, name).await?;
+    ) -> Result<Resumption, Error> {
         let deliveries_max = self.config.deliveries_max;
         let resumption = progress.resumption(cursor.epoch.is_none(), (deliveries_max / 2).max(1));
         let alone = progress.delivered.consumer_seq == progress.ack_floor.consumer_seq + 1;
@@ -102,7 +134,7 @@ impl EventConsumer {
             .give_up(&given_up)
             .await
             .map_err(|error| self.failed(&error))?;
-        Ok(ResumePoint { start: culprit + 1, crashes: 0, suspects_until: 0 })
+        Ok(Resumption { start: culprit + 1, crashes: 0, suspects_until: 0 })
     }
 
     /// Messages that may be in hand now.
@@ -115,9 +147,7 @@ impl EventConsumer {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
-    use super::{super::partition::ReadingPlace, *};
+    use super::{super::info::ReadingPlace, *};
 
     const SUSPICIOUS: u32 = 3;
 
@@ -125,15 +155,16 @@ mod tests {
     fn check(before: (u64, u32), now: (u64, u64, u64), restarted: bool, expected: (u64, u32, u64)) {
         let (opt_start, known) = before;
         let (floor, delivered, in_hand) = now;
-        let place = |stream_seq| ReadingPlace { stream_seq, consumer_seq: 0 };
-        let progress = ReadingProgress {
+        let place = |stream_seq| ReadingPlace { stream_seq, consumer_seq: stream_seq + 1 - opt_start };
+        let progress = ConsumerInfo {
             config: json!({"opt_start_seq": opt_start, "metadata": {CRASHES: known.to_string()}}),
             ack_floor: place(floor),
             delivered: place(delivered),
             num_ack_pending: in_hand,
+            ..ConsumerInfo::default()
         };
         let (start, crashes, suspects_until) = expected;
-        let expected = ResumePoint { start, crashes, suspects_until };
+        let expected = Resumption { start, crashes, suspects_until };
         assert_eq!(progress.resumption(restarted, SUSPICIOUS), expected);
     }
 

@@ -1,6 +1,7 @@
 //! One attach of a consumer: from its first request for events until the link or the consumer is lost.
 
 mod dispatch;
+mod position;
 
 use std::{
     borrow::Cow,
@@ -12,6 +13,7 @@ use std::{
 
 use async_nats::{Message, StatusCode, Subject, Subscriber};
 use convoke_core::backend::transport::{Incoming, Subscription};
+use futures_util::future::Fuse;
 use tokio::{
     sync::OwnedSemaphorePermit,
     time::{Instant, interval_at, timeout},
@@ -45,19 +47,24 @@ pub(super) enum SessionEnd {
     Lost(Cow<'static, str>),
     /// An event was not handled, and those behind it have to wait for it.
     HandedBack,
+    /// The next event of a range has this wire name, for which only other members have a handler.
+    Lacks(String),
 }
 
 /// The state of a session between events.
 struct ConsumerSession {
+    consumer: AttachedConsumer,
     inbox: Subject,
     next: Subject,
     pull: pull::PullPlanner,
     inline: InlinePoll,
     silence: ServerSilence,
     tick: Duration,
-    epoch: u64,
-    /// The number and the place in the stream of the last message, if it came for the first time.
-    last_new: Option<(u64, u64)>,
+    lookup: position::PendingLookup,
+    /// The position that was last recorded at the server, and when.
+    noted: (u64, Instant),
+    /// The wire name of an event that stops this range. The session ends when the events before it are settled.
+    lacks: Option<String>,
     /// Events that came and have no place among those in hand yet: one consumer has no more than may be in hand.
     backlog: VecDeque<(Incoming, u64)>,
     /// Handled events that wait for the checkpoint. Only a node's own events have one.
@@ -104,12 +111,13 @@ impl EventConsumer {
         let mut progressed = Instant::now();
         let mut leaving = pin!(self.told_to_end());
         loop {
-            self.ask_for_more(session, cursor);
-            if matches!(self.source, StreamSource::Events | StreamSource::Jobs)
-                && !self.in_order()
-                && cursor.caught_up.tell(cursor.flight.oldest())
-            {
-                self.consume.caught_up();
+            match &session.lacks {
+                Some(name) if cursor.flight.len() == 0 => return SessionEnd::Lacks(name.clone()),
+                Some(_) => {}
+                None => self.ask_for_more(session, cursor),
+            }
+            if self.source == StreamSource::Events && !self.in_order() {
+                self.tell_caught_up(session, cursor);
             }
             tokio::select! {
                 biased;
@@ -127,6 +135,7 @@ impl EventConsumer {
                     return SessionEnd::HandedBack;
                 },
                 place = self.place(), if !session.backlog.is_empty() => self.hand_over_next(place, session, cursor),
+                found = &mut session.lookup => found.iter().for_each(|found| self.looked_up(found, session, cursor)),
                 changed = link.changed() => {
                     if changed.is_err() || link.borrow_and_update().breaks != breaks {
                         return SessionEnd::Lost("the connection broke".into());
@@ -137,6 +146,10 @@ impl EventConsumer {
                         progressed = Instant::now();
                         self.tell_progress(cursor);
                     }
+                    if self.resumes() && self.consume.needs_resume() {
+                        return SessionEnd::Lost("the checkpoint has moved back".into());
+                    }
+                    self.look_up(session, cursor);
                     if session.silence.lasts(Instant::now()) && session.pull.outstanding() > 0 {
                         return SessionEnd::Lost("the server is silent".into());
                     }
@@ -150,17 +163,20 @@ impl EventConsumer {
         Arc::clone(self.room.as_ref()?).acquire_owned().await.ok()
     }
 
-    fn begin(&self, AttachedConsumer { name, inbox, epoch }: AttachedConsumer) -> ConsumerSession {
+    fn begin(&self, consumer: AttachedConsumer) -> ConsumerSession {
         let tick = (self.config.ack_wait / 3).min(pull::HEARTBEAT);
         ConsumerSession {
-            inbox: inbox.into(),
-            next: format!("$JS.API.CONSUMER.MSG.NEXT.{}.{name}", self.names.stream(self.source)).into(),
+            inbox: consumer.inbox.as_str().into(),
+            next: format!("$JS.API.CONSUMER.MSG.NEXT.{}.{}", self.names.stream(self.source), consumer.name)
+                .into(),
             pull: pull::PullPlanner::default(),
             inline: InlinePoll::default(),
             silence: ServerSilence::new(tick, Instant::now()),
             tick,
-            epoch,
-            last_new: None,
+            consumer,
+            lookup: Fuse::terminated(),
+            noted: (0, Instant::now()),
+            lacks: None,
             backlog: VecDeque::new(),
             checkpoint_batch: self
                 .resumes()
@@ -172,8 +188,13 @@ impl EventConsumer {
         self.spec.subscription != Subscription::View
     }
 
-    fn ask_for_more(&self, session: &mut ConsumerSession, cursor: &ConsumerCursor) {
-        let Some(events) = session.pull.wanted(cursor.flight.len(), self.in_flight_max(cursor)) else {
+    fn ask_for_more(&self, session: &mut ConsumerSession, cursor: &mut ConsumerCursor) {
+        let in_flight = cursor.flight.len();
+        let limit = match &mut cursor.window {
+            Some(window) => window.limit(in_flight, session.pull.outstanding()),
+            None => self.in_flight_max(cursor),
+        };
+        let Some(events) = session.pull.wanted(in_flight, limit) else {
             return;
         };
         let bytes_max = match self.source {
@@ -224,14 +245,14 @@ impl EventConsumer {
         session.silence.heard(received);
         let Some(status) = message.status else {
             session.pull.arrived();
-            self.dispatch(message, received, session, cursor);
-            return None;
+            return self.receive(message, received, session, cursor);
         };
         match status {
             StatusCode::IDLE_HEARTBEAT => {
                 if session.pull.outstanding() > 0 {
                     cursor.caught_up.nothing_waits();
                 }
+                self.note_heartbeat(&message, session, cursor);
             }
             StatusCode::NOT_FOUND | StatusCode::TIMEOUT => session.pull.ended(unsent(&message)),
             StatusCode::REQUEST_TERMINATED if is_complete(&message) => session.pull.ended(unsent(&message)),
@@ -255,7 +276,7 @@ impl EventConsumer {
     }
 
     /// Stops asking, and gives back what was sent to us meanwhile once the server sends no more.
-    async fn leave(&self, subscriber: Subscriber, session: &ConsumerSession) -> SessionEnd {
+    async fn leave(&self, subscriber: Subscriber, session: &mut ConsumerSession) -> SessionEnd {
         let mut given_back = Vec::new();
         if session.pull.outstanding() > 0 {
             let deadline = Instant::now() + LEAVE_MAX;

@@ -6,7 +6,7 @@ use convoke_core::{
     BoxFuture,
     backend::{
         sync::Mutex,
-        transport::{Consume, Incoming, Settled},
+        transport::{Consume, Incoming, ResumePoint, Settled, StreamNotice},
     },
     dead_letter::Replay,
 };
@@ -91,6 +91,18 @@ impl Consume for FaultyDeliveries {
 
     fn caught_up(&self) {
         self.inner.caught_up();
+    }
+
+    fn resume_point(&self) -> BoxFuture<'static, Option<ResumePoint>> {
+        self.inner.resume_point()
+    }
+
+    fn needs_resume(&self) -> bool {
+        self.inner.needs_resume()
+    }
+
+    fn notice(&self, notice: StreamNotice) {
+        self.inner.notice(notice);
     }
 }
 

@@ -172,9 +172,13 @@ impl ServerInstance {
         Ok(())
     }
 
+    pub(super) fn path(&self, folder: &str) -> std::path::PathBuf {
+        self.directory.path().join(folder)
+    }
+
     /// Removes a folder of it, if it is there.
     pub(super) fn remove(&self, folder: &str) -> Result<(), Error> {
-        let path = self.directory.path().join(folder);
+        let path = self.path(folder);
         match std::fs::remove_dir_all(&path) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                 Err(Error::failed(format!("{} cannot be removed: {error}", path.display())))

@@ -82,6 +82,12 @@ impl NatsServer {
         self.instance.remove(STORE)
     }
 
+    /// The folder in which the server keeps its streams. Copy it while the server is stopped to test a restore.
+    #[must_use]
+    pub fn data_dir(&self) -> std::path::PathBuf {
+        self.instance.path(STORE)
+    }
+
     /// Writes a file that the server's configuration includes, and reloads the configuration.
     ///
     /// # Errors

@@ -2,9 +2,14 @@
 #![cfg(all(unix, feature = "nats", feature = "postgres", feature = "sqlite"))]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod deployments;
+mod gaps;
+mod late_commits;
+mod ledger;
 mod on_postgres;
 mod on_sqlite;
 mod projection;
+mod restores;
 
 use convoke::{Command, Event, Rejection};
 use serde::{Deserialize, Serialize};

@@ -6,7 +6,7 @@ use tokio::sync::{Mutex, MutexGuard, Notify, watch};
 /// The turns of those who write, and the end of each write.
 #[derive(Default)]
 pub(super) struct WriteTurns {
-    version: Mutex<Option<u64>>, // the record's
+    writer: Mutex<()>,
     ended: Notify,
     /// The number of handlers that wait for a turn to commit writes of their own.
     handlers: watch::Sender<usize>,
@@ -14,7 +14,7 @@ pub(super) struct WriteTurns {
 
 /// The right to write the checkpoint. Its drop wakes all who wait at once: most find their change written already.
 pub(super) struct WriteTurn<'a> {
-    pub(super) version: MutexGuard<'a, Option<u64>>,
+    _writer: MutexGuard<'a, ()>,
     _ended: WriteEnded<'a>, // dropped last
 }
 
@@ -35,8 +35,8 @@ impl Drop for WaitingHandler<'_> {
 }
 
 impl WriteTurns {
-    pub(super) async fn lock(&self) -> WriteTurn<'_> {
-        WriteTurn { version: self.version.lock().await, _ended: WriteEnded(&self.ended) }
+    async fn lock(&self) -> WriteTurn<'_> {
+        WriteTurn { _writer: self.writer.lock().await, _ended: WriteEnded(&self.ended) }
     }
 
     /// Waits for the turn of a handler that commits writes of its own.
@@ -67,7 +67,7 @@ impl WriteTurns {
     }
 
     fn try_lock(&self) -> Option<WriteTurn<'_>> {
-        let version = self.version.try_lock().ok()?;
-        Some(WriteTurn { version, _ended: WriteEnded(&self.ended) })
+        let _writer = self.writer.try_lock().ok()?;
+        Some(WriteTurn { _writer, _ended: WriteEnded(&self.ended) })
     }
 }

@@ -11,7 +11,24 @@ pub(super) struct NumberRanges(BTreeMap<u64, u64>);
 
 impl NumberRanges {
     pub(super) fn contains(&self, sequence: u64) -> bool {
-        self.0.range(..=sequence).next_back().is_some_and(|(_, last)| sequence <= *last)
+        self.end_of(sequence).is_some()
+    }
+
+    /// The last number of the range that contains this one.
+    pub(super) fn end_of(&self, sequence: u64) -> Option<u64> {
+        self.0.range(..=sequence).next_back().map(|(_, last)| *last).filter(|last| sequence <= *last)
+    }
+
+    pub(super) fn last(&self) -> Option<u64> {
+        self.0.values().next_back().copied()
+    }
+
+    /// Removes this number and all higher ones.
+    pub(super) fn remove_from(&mut self, sequence: u64) {
+        self.0.split_off(&sequence);
+        if let Some(last) = self.0.values_mut().next_back() {
+            *last = (*last).min(sequence - 1);
+        }
     }
 
     pub(super) fn insert(&mut self, sequence: u64) {
@@ -40,12 +57,6 @@ impl NumberRanges {
     pub(super) fn newest(&self, most: usize) -> Vec<(u64, u64)> {
         let skip = self.0.len().saturating_sub(most);
         self.0.iter().skip(skip).map(|(first, last)| (*first, *last)).collect()
-    }
-}
-
-impl FromIterator<(u64, u64)> for NumberRanges {
-    fn from_iter<I: IntoIterator<Item = (u64, u64)>>(ranges: I) -> Self {
-        Self(ranges.into_iter().collect())
     }
 }
 

@@ -8,13 +8,15 @@ use std::{
 use async_nats::{Message, Subject};
 use convoke_core::{
     BoxFuture,
-    backend::transport::{Envelope, Incoming, Payload, Position, Settled, Subscription},
+    backend::transport::{
+        Consume, Envelope, Incoming, Payload, Position, Settled, StreamNotice, Subscription,
+        TransportErrorKind,
+    },
     dead_letter::DeadLetter,
 };
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
-use uuid::Uuid;
 
-use super::ConsumerSession;
+use super::{ConsumerSession, SessionEnd};
 use crate::{
     consumer::{
         ConsumerCursor, EventConsumer,
@@ -23,6 +25,7 @@ use crate::{
         in_flight::AckSubject,
     },
     dead_letter_headers,
+    dead_letters::ReplayDelivery,
     fire::post,
     inline::{FirstPoll, caught},
     subjects::{ConsumerPartitions, StreamSource},
@@ -35,40 +38,82 @@ const DEAD_LETTER_MAX: Duration = Duration::from_secs(10);
 const KEEP_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 impl EventConsumer {
-    pub(super) fn dispatch(
+    /// Takes a delivery. Returns an end if the session cannot go on.
+    pub(super) fn receive(
         &self,
         mut message: Message,
         received: Instant,
         session: &mut ConsumerSession,
         cursor: &mut ConsumerCursor,
-    ) {
+    ) -> Option<SessionEnd> {
         // The reply subject is for the acknowledgement, and names no sender.
         let ack = message.reply.take().unwrap_or_else(|| Subject::from_static(""));
         let Some(delivery) = DeliveryInfo::read(&ack) else {
             tracing::warn!(consumer = self.name, "a message that no stream delivered was dropped");
-            return;
+            return None;
         };
-        if self.resumes() {
-            self.report_gap(&delivery, session);
+        if let Some(end) = self.note_delivery(&delivery, session) {
+            return Some(end);
         }
-        let DeliveryInfo { sequence, deliveries, stored, waiting, .. } = delivery;
-        if self.partitions == ConsumerPartitions::Unkeyed && !self.names.is_unkeyed(&message.subject) {
-            // handed out before the partitions were divided: the reader of its partition has it too
-            drop(post(self.server.link.client(), &ack, None, ACK));
-            return;
+        let DeliveryInfo { sequence, deliveries, stored, .. } = delivery;
+        if self.partitions != ConsumerPartitions::All
+            && !self.is_for_this_member(&message, &ack, &delivery, session)
+        {
+            return None;
         }
-        if !self.wants(&message.subject) {
-            return self.nak_unwanted(&ack, deliveries);
+        if cursor.flight.begin(sequence, AckSubject { subject: ack, deliveries, stored }) {
+            self.dispatch(message, &delivery, received, session, cursor);
         }
-        if !cursor.flight.begin(sequence, AckSubject { subject: ack, deliveries }) {
-            return;
+        None
+    }
+
+    /// Returns `true` if this member is to handle an event of its group. Members of two versions know different names.
+    fn is_for_this_member(
+        &self,
+        message: &Message,
+        ack: &Subject,
+        delivery: &DeliveryInfo,
+        session: &mut ConsumerSession,
+    ) -> bool {
+        if session.lacks.is_some() {
+            return false; // the range's next reader gets it again
         }
+        let Some(name) = self.names.stored_name(&message.subject) else { return true };
+        let answer = if session.consumer.handled.has_handled(name, delivery.sequence) {
+            ACK
+        } else if self.spec.names.contains(&name) {
+            return true;
+        } else if self.in_order() {
+            session.lacks = Some(name.to_owned());
+            return false;
+        } else {
+            self.server.work.handed_back.fetch_add(1, Ordering::Relaxed);
+            let is_counted = !self.is_unkeyed_successor(&session.consumer.name);
+            nak_after(if is_counted { NAK_PAUSE.max(pause(delivery.deliveries)) } else { NAK_PAUSE })
+        };
+        drop(post(self.server.link.client(), ack, None, answer)); // else it is delivered again after the ack wait
+        false
+    }
+
+    fn dispatch(
+        &self,
+        message: Message,
+        &DeliveryInfo { sequence, stored, waiting, .. }: &DeliveryInfo,
+        received: Instant,
+        session: &mut ConsumerSession,
+        cursor: &mut ConsumerCursor,
+    ) {
         cursor.last_seen = Some(cursor.last_seen.unwrap_or(0).max(sequence));
+        cursor.newest = cursor.newest.max(Some((sequence, stored)));
         cursor.caught_up.handed_over(sequence, waiting);
-        let position = Position { epoch: session.epoch, sequence };
+        if let Some(window) = &mut cursor.window {
+            window.delivered(waiting);
+        }
+        let position = Position { epoch: session.consumer.epoch, sequence };
         let replay = (self.source == StreamSource::Replays).then(|| {
             let keep = Some(self.config.dead.max_age).filter(|age| !age.is_zero()).unwrap_or(KEEP_MAX);
-            dead_letter_headers::read_replay(message.headers.as_ref(), keep)
+            let (replay, position) = dead_letter_headers::read_replay(message.headers.as_ref(), keep);
+            (replay, position, ReplayDelivery::new(&self.server, &self.names, &message))
         });
         match (self.incoming(message, (position, stored), received), replay) {
             (Ok(incoming), None) if session.checkpoint_batch.is_some() => {
@@ -83,9 +128,9 @@ impl EventConsumer {
                 session.backlog.push_back((incoming, sequence));
                 self.hand_over_what_has_room(session, cursor);
             }
-            (Ok(incoming), Some((replay, position))) => {
+            (Ok(incoming), Some((replay, position, delivery))) => {
                 let incoming = Incoming { position, ..incoming };
-                let handle = || self.consume.replay(incoming, replay);
+                let handle = || delivery.hand_over(&self.consume, incoming, replay);
                 self.hand_over(received, sequence, None, session, cursor, handle)
             }
             // the other consumers dead-letter it; a view reads it again at every start
@@ -94,37 +139,10 @@ impl EventConsumer {
             }
             (Err(mut letter), replay) => {
                 (letter.replays, letter.holds) =
-                    replay.map_or((0, false), |(replay, _)| (replay.number, replay.holds));
+                    replay.map_or((0, false), |(replay, ..)| (replay.number, replay.holds));
                 self.dead_letter(letter, sequence, cursor)
             }
         }
-    }
-
-    /// Tells that the stream has nothing for the node between two messages that came for the first time, one after the other.
-    fn report_gap(&self, delivery: &DeliveryInfo, session: &mut ConsumerSession) {
-        let is_new = delivery.deliveries == 1;
-        let before = session.last_new;
-        session.last_new = is_new.then_some((delivery.number, delivery.sequence));
-        if let Some((number, sequence)) = before
-            && is_new
-            && number + 1 == delivery.number
-            && sequence + 1 < delivery.sequence
-        {
-            self.consume.passed_over(session.epoch, sequence + 1..=delivery.sequence - 1);
-        }
-    }
-
-    /// Nodes of two versions share a consumer while one replaces the other, and each knows its own names.
-    fn wants(&self, subject: &str) -> bool {
-        // a replay that nobody wants any more is told so, and becomes a dead letter again
-        let shared = matches!(self.spec.subscription, Subscription::Group(_) | Subscription::Jobs);
-        let shared = shared && self.source != StreamSource::Replays;
-        !shared || self.names.stored_name(subject).is_none_or(|name| self.spec.names.contains(&name))
-    }
-
-    fn nak_unwanted(&self, ack: &Subject, deliveries: i64) {
-        self.server.work.handed_back.fetch_add(1, Ordering::Relaxed);
-        drop(post(self.server.link.client(), ack, None, nak_after(NAK_PAUSE.max(pause(deliveries))))); // else it is delivered again after the ack wait
     }
 
     fn incoming(
@@ -135,7 +153,7 @@ impl EventConsumer {
     ) -> Result<Incoming, Box<DeadLetter>> {
         let name: Arc<str> = self.names.stored_name(&message.subject).unwrap_or(&message.subject).into();
         let read = wire::read(&message);
-        let id = Uuid::from_u64_pair(position.epoch, position.sequence);
+        let id = wire::id_of_stored(position.sequence, stored);
         let incoming = |envelope, codec| Incoming {
             name,
             payload: Payload::Bytes { codec, bytes: message.payload },
@@ -249,6 +267,8 @@ impl EventConsumer {
         let settle = self.settle(sequence, None, cursor);
         let (running, publisher) = (self.server.work.begin(), Arc::clone(&self.server.publisher));
         let subject = self.names.dead(&letter.message.name);
+        let checkpoint =
+            letter.message.position.filter(|_| self.resumes()).map(|at| (Arc::clone(&self.consume), at));
         tracing::error!(
             sequence,
             error = letter.errors[0],
@@ -257,11 +277,26 @@ impl EventConsumer {
         tokio::spawn(async move {
             let _running = running;
             match publisher.dead_letter(&subject, &letter, Instant::now() + DEAD_LETTER_MAX).await {
-                Ok(_) => settle.done(Settled::Done),
+                Ok(_) => settle.done(skip(checkpoint).await),
+                // An event stays in its stream. An enqueued command would be lost, so it is delivered again.
+                Err(error)
+                    if error.kind() == TransportErrorKind::NoRoom
+                        && letter.subscription != Subscription::Jobs =>
+                {
+                    tracing::error!(sequence, %error, "failed to dead-letter an unreadable event; skipping it");
+                    settle.done(skip(checkpoint).await);
+                }
                 Err(error) => {
                     settle.failed(&format!("its dead letter could not be stored: {error}"));
                 }
             }
         });
     }
+}
+
+/// Moves a node's checkpoint past an event that its handlers never saw.
+async fn skip(checkpoint: Option<(Arc<dyn Consume>, Position)>) -> Settled {
+    let Some((consume, position)) = checkpoint else { return Settled::Done };
+    consume.notice(StreamNotice::Skipped(position));
+    consume.save_checkpoint().await
 }

@@ -1,0 +1,201 @@
+//! NATS or Postgres comes back with an older state, or a stream or consumer is created again.
+use std::{path::Path, process::Command, time::SystemTime};
+
+use convoke::{App, Command as CommandMessage, Context, Outcome, handler, nats};
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::ledger::{EVENTS, Ledger, PATIENCE, Posted, Viewed, gaps, in_group, in_view, on_node, reports};
+
+const BACK_UP: &str =
+    "CREATE TABLE old_entries AS TABLE entries; CREATE TABLE old_claims AS TABLE convoke_claims;
+    CREATE TABLE old_checkpoints AS TABLE convoke_checkpoints";
+const RESTORE: &str =
+    "TRUNCATE entries, convoke_claims, convoke_checkpoints; INSERT INTO entries TABLE old_entries;
+    INSERT INTO convoke_claims TABLE old_claims; INSERT INTO convoke_checkpoints TABLE old_checkpoints";
+
+async fn copy_while_stopped(ledger: &Ledger, from: &Path, to: &Path) {
+    ledger.nats.stop().await.unwrap();
+    std::fs::remove_dir_all(to).unwrap();
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+    ledger.nats.restart().await.unwrap();
+}
+
+async fn both_have_each_once(ledger: &Ledger, numbers: impl IntoIterator<Item = i64> + Clone) {
+    ledger.has_each_once("node", numbers.clone()).await;
+    ledger.has_each_once("group", numbers).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_handles_new_events_after_nats_is_restored_from_a_backup() {
+    let Some(ledger) = Ledger::open("nats restored").await else { return };
+    let (node, backup) = (ledger.node().await, tempfile::tempdir().unwrap());
+    ledger.post(0..5).await;
+    both_have_each_once(&ledger, 0..5).await;
+    copy_while_stopped(&ledger, &ledger.nats.data_dir(), backup.path()).await;
+    ledger.post(5..15).await;
+    both_have_each_once(&ledger, 0..15).await;
+    node.stop().await;
+    copy_while_stopped(&ledger, backup.path(), &ledger.nats.data_dir()).await;
+    ledger.post(15..30).await; // beyond the old end, so that only the timestamps show the restore
+    let node = ledger.node().await;
+    both_have_each_once(&ledger, 0..30).await;
+    reports(&node, "node handlers: the stream lost its events from 6 on").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_node_with_a_busy_handler_and_a_view_follows_a_restore_of_nats() {
+    let Some(ledger) = Ledger::open("nats restored under a node").await else { return };
+    let (viewed, backup) = (Viewed::default(), tempfile::tempdir().unwrap());
+    let node = ledger
+        .start(
+            App::new("ledger").state(viewed.clone()).function(on_node).function(in_group).function(in_view),
+        )
+        .await;
+    ledger.post(0..5).await;
+    both_have_each_once(&ledger, 0..5).await;
+    copy_while_stopped(&ledger, &ledger.nats.data_dir(), backup.path()).await;
+    ledger.run("INSERT INTO held VALUES (7)").await;
+    ledger.post(5..10).await;
+    ledger.counts("SELECT count(*) FROM entries", 18).await;
+    let mut seen = viewed.subscribe();
+    tokio::time::timeout(PATIENCE, seen.wait_for(|seen| seen.len() == 10)).await.unwrap().unwrap();
+    copy_while_stopped(&ledger, backup.path(), &ledger.nats.data_dir()).await;
+    ledger.post(10..20).await;
+    ledger.counts("SELECT count(*) FROM entries", 38).await;
+    ledger.run("DELETE FROM held").await;
+    both_have_each_once(&ledger, 0..20).await;
+    tokio::time::timeout(PATIENCE, seen.wait_for(|seen| seen.len() >= 20)).await.unwrap().unwrap();
+    assert_eq!(*viewed.borrow(), Vec::from_iter(0..20));
+    reports(&node, "views: the stream lost its events from 6 on").await;
+}
+
+/// Does what `nats stream backup`, `nats stream rm` and `nats stream restore` do.
+async fn back_up_and_restore_stream(ledger: &Ledger) {
+    let client = ledger.client().await;
+    let api = async |verb: &str, body: Value| -> Value {
+        let reply =
+            client.request(format!("$JS.API.STREAM.{verb}.{EVENTS}"), body.to_string().into()).await.unwrap();
+        serde_json::from_slice(&reply.payload).unwrap()
+    };
+    let (mut snapshot, mut chunks) = (client.subscribe("snapshot").await.unwrap(), Vec::new());
+    let about = api("SNAPSHOT", json!({"deliver_subject": "snapshot"})).await;
+    while let Some(chunk) = snapshot.next().await.filter(|chunk| !chunk.payload.is_empty()) {
+        if let Some(reply) = chunk.reply {
+            client.publish(reply, "".into()).await.unwrap();
+        }
+        chunks.push(chunk.payload);
+    }
+    ledger.jetstream().await.delete_stream(EVENTS).await.unwrap();
+    let restore = api("RESTORE", json!({"config": about["config"], "state": about["state"]})).await;
+    for chunk in chunks.into_iter().chain(["".into()]) {
+        client.request(restore["deliver_subject"].as_str().unwrap().to_owned(), chunk).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_that_is_restored_from_a_snapshot_repeats_no_event() {
+    let Some(ledger) = Ledger::open("stream restored").await else { return };
+    let node = ledger.node().await;
+    ledger.post(0..5).await;
+    both_have_each_once(&ledger, 0..5).await;
+    node.stop().await;
+    back_up_and_restore_stream(&ledger).await;
+    ledger.post(5..10).await;
+    let node = ledger.node().await;
+    both_have_each_once(&ledger, 0..10).await;
+    assert_eq!(gaps(&node).await, "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_consumer_or_stream_is_gone_resumes_from_its_checkpoint() {
+    let Some(ledger) = Ledger::open("consumer gone").await else { return };
+    ledger.node().await.stop().await;
+    let stream = ledger.jetstream().await.get_stream(EVENTS).await.unwrap();
+    let consumers: Vec<_> = stream.consumer_names().try_collect().await.unwrap();
+    stream
+        .delete_consumer(consumers.iter().find(|name| name.starts_with("ledger__n1=")).unwrap())
+        .await
+        .unwrap();
+    ledger.post(0..5).await;
+    let node = ledger.node().await;
+    both_have_each_once(&ledger, 0..5).await;
+    node.stop().await;
+    ledger.jetstream().await.delete_stream(EVENTS).await.unwrap();
+    ledger.post(5..8).await;
+    let node = ledger.node().await;
+    both_have_each_once(&ledger, 0..8).await;
+    reports(&node, "the stream lost its events from 1 on").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_handler_that_outlives_its_stream_makes_the_node_skip_no_new_event() {
+    let Some(ledger) = Ledger::open("handler outlives its stream").await else { return };
+    let _node = ledger.start(App::new("ledger").function(on_node)).await;
+    ledger.run("INSERT INTO held VALUES (4)").await;
+    ledger.post(0..5).await;
+    ledger.counts("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'", 1).await;
+    ledger.counts("SELECT count(*) FROM entries", 4).await;
+    ledger.jetstream().await.delete_stream(EVENTS).await.unwrap();
+    ledger.post(5..7).await;
+    ledger.counts("SELECT count(*) FROM entries", 6).await;
+    ledger.run("DELETE FROM held").await;
+    ledger.counts("SELECT count(*) FROM entries", 7).await;
+    ledger.post(7..12).await;
+    ledger.has_each_once("node", 0..12).await;
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, CommandMessage)]
+#[command(name = "ledger.post.v1")]
+struct Post(i64);
+
+#[handler]
+async fn post(Post(number): Post, cx: &Context) -> Outcome<Post> {
+    cx.publish(Posted { number });
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_node_handles_the_events_of_the_jobs_that_it_runs_as_it_starts() {
+    let Some(ledger) = Ledger::open("first start").await else { return };
+    for number in 0..50 {
+        ledger.mediator().enqueue(Post(number)).await.unwrap();
+    }
+    let _node = ledger.start(App::new("ledger").function(post).function(in_group).function(on_node)).await;
+    both_have_each_once(&ledger, 0..50).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_postgres_is_restored_a_node_catches_up_and_a_group_can_be_rewound() {
+    let Some(ledger) = Ledger::open("postgres restored").await else { return };
+    let (node, began) = (ledger.node().await, SystemTime::now());
+    ledger.post(0..5).await;
+    both_have_each_once(&ledger, 0..5).await;
+    ledger.run(BACK_UP).await;
+    ledger.post(5..15).await;
+    both_have_each_once(&ledger, 0..15).await;
+    node.stop().await;
+    ledger.run(RESTORE).await;
+    let transport = nats::Transport::connect(ledger.nats.url()).await.unwrap();
+    transport.reach(PATIENCE).await.unwrap();
+    transport.client_of("convoke").unwrap().groups().rewind("ledger", "books", began).await.unwrap();
+    let node = ledger.node().await;
+    both_have_each_once(&ledger, 0..15).await;
+    reports(&node, "events from 6 on are handled again").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_node_catches_up_when_postgres_loses_its_latest_commits() {
+    let Some(ledger) = Ledger::open("postgres restored under a node").await else { return };
+    let node = ledger.start(App::new("ledger").function(on_node)).await;
+    ledger.post(0..5).await;
+    ledger.has_each_once("node", 0..5).await;
+    ledger.run(BACK_UP).await;
+    ledger.post(5..15).await;
+    ledger.has_each_once("node", 0..15).await;
+    ledger.run(RESTORE).await;
+    ledger.post(15..20).await;
+    ledger.has_each_once("node", 0..20).await;
+    reports(&node, "events from 6 on are handled again").await;
+}
