@@ -6,12 +6,14 @@
 //! before. So nobody ever sees a key's later event without its earlier ones, not even a node that was stopped and
 //! goes on: the claims of the group's handlers make each event run once, and in order.
 
+mod admin;
 mod assign;
 mod assignment;
 mod members;
 mod membership;
 mod rebalance;
 
+pub use admin::{ConsumerGroups, GroupStatus, RewoundGroup};
 pub(crate) use members::GroupMembers;
 pub(crate) use rebalance::PartitionRebalancer;
 

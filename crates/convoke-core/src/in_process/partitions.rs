@@ -1,4 +1,7 @@
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    borrow::Borrow,
+    collections::{BTreeMap, BTreeSet},
+};
 
 /// The partitions of a group that somebody reads: events of one partition are with one reader at a time, in order.
 #[derive(Debug, Default, Clone)]
@@ -19,7 +22,7 @@ impl GroupPartition {
     fn reader(&self, partition: u8, readers: &BTreeSet<u64>) -> Option<u64> {
         let shunned = self.shunned_by.filter(|_| readers.len() > 1);
         if let Some((holder, _)) = self.holder {
-            return Some(holder).filter(|_| shunned != self.holder.map(|(holder, _)| holder));
+            return Some(holder).filter(|holder| shunned != Some(*holder) && readers.contains(holder));
         }
         let able = readers.iter().filter(|reader| shunned != Some(**reader));
         able.clone().nth(usize::from(partition) % able.count().max(1)).copied()
@@ -32,10 +35,16 @@ impl GroupPartitions {
         self.0.entry(partition).or_default().waiting.insert(sequence);
     }
 
-    /// The earliest event that this reader may have now, and its partition.
-    pub(super) fn take(&mut self, reader: u64, readers: &BTreeSet<u64>) -> Option<(u8, u64)> {
-        let waiting = self.0.iter_mut().filter(|(_, partition)| !partition.waiting.is_empty());
-        let ours = waiting.filter(|(number, partition)| partition.reader(**number, readers) == Some(reader));
+    /// The earliest event that this reader may have now, and its partition. `able` returns the readers that may take an event.
+    pub(super) fn take<R: Borrow<BTreeSet<u64>>>(
+        &mut self,
+        reader: u64,
+        able: impl Fn(u64) -> R,
+    ) -> Option<(u8, u64)> {
+        let ours = self.0.iter_mut().filter(|(number, partition)| {
+            let first = partition.waiting.first();
+            first.is_some_and(|first| partition.reader(**number, able(*first).borrow()) == Some(reader))
+        });
         let (partition, state) = ours.min_by_key(|(_, partition)| partition.waiting.first().copied())?;
         let sequence = state.waiting.pop_first()?;
         let in_hand = state.holder.map_or(0, |(_, in_hand)| in_hand);
@@ -81,14 +90,21 @@ mod tests {
     fn a_partition_is_with_one_reader_until_all_of_it_is_settled() {
         let mut partitions = waiting(&[(1, 1), (1, 2), (2, 3)]);
         let (one, two) = (BTreeSet::from([10]), BTreeSet::from([10, 11]));
-        assert_eq!(partitions.take(10, &one), Some((1, 1)));
-        assert_eq!(partitions.take(11, &two), None, "partition 1 would be its own, and is in hand elsewhere");
-        assert_eq!([partitions.take(10, &two), partitions.take(10, &two)], [Some((1, 2)), Some((2, 3))]);
+        assert_eq!(partitions.take(10, |_| &one), Some((1, 1)));
+        assert_eq!(
+            partitions.take(11, |_| &two),
+            None,
+            "partition 1 would be its own, and is in hand elsewhere"
+        );
+        assert_eq!(
+            [partitions.take(10, |_| &two), partitions.take(10, |_| &two)],
+            [Some((1, 2)), Some((2, 3))]
+        );
         partitions.wait(1, 4);
         partitions.settle(1, 1, true);
-        assert_eq!(partitions.take(11, &two), None);
+        assert_eq!(partitions.take(11, |_| &two), None);
         partitions.settle(1, 2, true);
-        assert_eq!(partitions.take(11, &two), Some((1, 4)));
+        assert_eq!(partitions.take(11, |_| &two), Some((1, 4)));
     }
 
     #[test]
@@ -96,8 +112,9 @@ mod tests {
         let mut partitions =
             waiting(&(0..64).map(|partition| (partition, u64::from(partition))).collect::<Vec<_>>());
         let readers = BTreeSet::from([3, 7, 9]);
-        let mut shares =
-            readers.iter().map(|reader| std::iter::from_fn(|| partitions.take(*reader, &readers)).count());
+        let mut shares = readers
+            .iter()
+            .map(|reader| std::iter::from_fn(|| partitions.take(*reader, |_| &readers)).count());
         assert_eq!((shares.next(), shares.next(), shares.next()), (Some(22), Some(21), Some(21)));
     }
 
@@ -106,19 +123,19 @@ mod tests {
         let mut partitions = waiting(&[(2, 1), (2, 2), (2, 3)]);
         let readers = BTreeSet::from([10, 11]);
         assert_eq!(
-            [partitions.take(10, &readers), partitions.take(10, &readers)],
+            [partitions.take(10, |_| &readers), partitions.take(10, |_| &readers)],
             [Some((2, 1)), Some((2, 2))]
         );
         partitions.settle(2, 1, false);
         assert_eq!(
-            [partitions.take(10, &readers), partitions.take(11, &readers)],
+            [partitions.take(10, |_| &readers), partitions.take(11, |_| &readers)],
             [None, None],
             "one is still in hand"
         );
         partitions.settle(2, 2, false);
-        assert_eq!(partitions.take(10, &readers), None);
+        assert_eq!(partitions.take(10, |_| &readers), None);
         assert_eq!(
-            [partitions.take(11, &readers), partitions.take(11, &readers)],
+            [partitions.take(11, |_| &readers), partitions.take(11, |_| &readers)],
             [Some((2, 1)), Some((2, 2))]
         );
     }
@@ -127,10 +144,10 @@ mod tests {
     fn a_reader_that_is_alone_gets_back_what_it_did_not_settle() {
         let mut partitions = waiting(&[(1, 1)]);
         let alone = BTreeSet::from([10]);
-        assert_eq!(partitions.take(10, &alone), Some((1, 1)));
+        assert_eq!(partitions.take(10, |_| &alone), Some((1, 1)));
         partitions.settle(1, 1, false);
         assert_eq!(partitions.waiting(), 1);
-        assert_eq!(partitions.take(10, &alone), Some((1, 1)));
+        assert_eq!(partitions.take(10, |_| &alone), Some((1, 1)));
         partitions.settle(1, 1, true);
         assert_eq!(partitions.waiting(), 0);
     }

@@ -6,7 +6,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{ATTACH_BACKOFF, AttachedConsumer, ConsumerCursor, EventConsumer, session::SessionEnd};
+use super::{
+    ATTACH_BACKOFF, AttachedConsumer, ConsumerCursor, ConsumerInfo, EventConsumer, GroupSelection,
+    session::SessionEnd,
+};
 use crate::{Error, api};
 
 /// The time for which a reader that ends waits for what it has in hand, so that the next one need not see it again.
@@ -25,29 +28,8 @@ pub(crate) enum ReadingEnd {
     Lost(String),
     /// An event was handed back: its later ones must not be handed over before it comes again.
     HandedBack,
-}
-
-/// The progress of a consumer.
-#[derive(Debug, Deserialize)]
-pub(super) struct ReadingProgress {
-    pub(super) config: Value,
-    pub(super) ack_floor: ReadingPlace,
-    pub(super) delivered: ReadingPlace,
-    #[serde(default)]
-    pub(super) num_ack_pending: u64,
-}
-
-impl ReadingProgress {
-    /// The first message that was not acknowledged. Servers in a cluster say 0 until the first acknowledgement.
-    pub(super) fn next_unacknowledged(&self) -> u64 {
-        (self.ack_floor.stream_seq + 1).max(self.config["opt_start_seq"].as_u64().unwrap_or(1))
-    }
-}
-
-#[derive(Debug, Deserialize)]
-pub(super) struct ReadingPlace {
-    pub(super) consumer_seq: u64,
-    pub(super) stream_seq: u64,
+    /// The next event has this wire name, for which only other members have a handler.
+    Lacks(String),
 }
 
 impl EventConsumer {
@@ -56,13 +38,13 @@ impl EventConsumer {
         &self,
         label: &str,
         generation: u64,
-        names: &[String],
+        selection: &GroupSelection,
         cursor: &mut ConsumerCursor,
     ) -> ReadingEnd {
         self.server.health.consumer_waits(label, "it is being set up");
         let mut backoff = ATTACH_BACKOFF;
         let attached = loop {
-            match self.attach_range(generation, names, cursor).await {
+            match self.attach_range(generation, selection, cursor).await {
                 Ok(attached) => break attached,
                 Err(error)
                     if self.server.link.is_connected() && !error.is_permanent() && !backoff.is_longest() =>
@@ -84,6 +66,10 @@ impl EventConsumer {
                 self.settle_all(cursor).await;
                 ReadingEnd::Over
             }
+            SessionEnd::Lacks(name) => {
+                self.settle_all(cursor).await;
+                ReadingEnd::Lacks(name)
+            }
             SessionEnd::Lost(why) => ReadingEnd::Lost(why.into_owned()),
             SessionEnd::HandedBack => ReadingEnd::HandedBack,
         }
@@ -93,61 +79,70 @@ impl EventConsumer {
     async fn attach_range(
         &self,
         generation: u64,
-        names: &[String],
+        selection: &GroupSelection,
         cursor: &mut ConsumerCursor,
     ) -> Result<AttachedConsumer, Error> {
         let stream = self.names.stream(self.source);
         let state = self.stream_state(&stream, cursor).await?;
         let prefix = self.name.rsplit_once('=').map_or(&*self.name, |(prefix, _)| prefix).to_owned() + "=";
         let before = self.generations(&stream, &prefix).await?;
-        match before.last() {
+        let info = match before.last() {
             Some(last) if *last > generation => {
                 return Err(Error::unavailable("another node reads these partitions"));
             }
-            Some(last) if *last == generation => {} // the server's answer to our request was lost
-            Some(last) => {
-                let start = self.progress(&stream, &format!("{prefix}{last}")).await?.next_unacknowledged();
-                self.make(&stream, &self.name, self.filters(names), Some(start)).await?;
+            // the server's answer to our request was lost
+            Some(last) if *last == generation => self.progress(&stream, &self.name).await?,
+            last => {
+                let replaced_from = self.find_replacement(&state, cursor.resume_point(), cursor).await?;
+                let previous = match last {
+                    Some(last) => Some(self.progress(&stream, &format!("{prefix}{last}")).await?),
+                    None => None,
+                };
+                let config = self.successor(&state, previous.as_ref(), selection, replaced_from).await?;
+                self.write(&stream, &self.name, config, "create").await?
             }
-            None => self.make(&stream, &self.name, self.filters(names), None).await?,
-        }
+        };
         for older in before.iter().filter(|older| **older < generation) {
             self.remove(&stream, &format!("{prefix}{older}")).await?;
         }
-        cursor.epoch = Some(state.epoch());
-        let (name, inbox) = (self.name.clone(), self.server.link.client().new_inbox());
-        Ok(AttachedConsumer { name, inbox, epoch: state.epoch() })
+        Ok(self.attached(&state, &info, info.next_unacknowledged(), cursor))
     }
 
     /// The generations of the consumers that are there, in order.
     pub(super) async fn generations(&self, stream: &str, prefix: &str) -> Result<Vec<u64>, Error> {
+        let names = self.consumer_names(stream).await?;
+        let mut generations: Vec<u64> =
+            names.iter().filter_map(|name| name.strip_prefix(prefix)?.parse().ok()).collect();
+        generations.sort_unstable();
+        Ok(generations)
+    }
+
+    pub(crate) async fn consumer_names(&self, stream: &str) -> Result<Vec<String>, Error> {
         #[derive(Deserialize)]
         struct Page {
             total: usize,
             consumers: Option<Vec<String>>,
         }
-        let (mut generations, mut offset) = (Vec::new(), 0);
+        let mut names = Vec::new();
         for _ in 0..PAGES_MAX {
             let verb = format!("CONSUMER.NAMES.{stream}");
             let page: Page = self
                 .server
                 .requests
-                .api(&verb, &json!({ "offset": offset }))
+                .api(&verb, &json!({ "offset": names.len() }))
                 .await
                 .map_err(|error| self.failed(&error))?;
             let consumers = page.consumers.unwrap_or_default();
-            generations
-                .extend(consumers.iter().filter_map(|name| name.strip_prefix(prefix)?.parse::<u64>().ok()));
-            offset += consumers.len();
-            if consumers.is_empty() || offset >= page.total {
+            let is_last = consumers.is_empty() || names.len() + consumers.len() >= page.total;
+            names.extend(consumers);
+            if is_last {
                 break;
             }
         }
-        generations.sort_unstable();
-        Ok(generations)
+        Ok(names)
     }
 
-    pub(super) async fn progress(&self, stream: &str, name: &str) -> Result<ReadingProgress, Error> {
+    pub(super) async fn progress(&self, stream: &str, name: &str) -> Result<ConsumerInfo, Error> {
         let verb = format!("CONSUMER.INFO.{stream}.{name}");
         self.server.requests.api(&verb, &Value::Null).await.map_err(|error| {
             if error.err_code() == api::CONSUMER_NOT_FOUND {
@@ -155,30 +150,6 @@ impl EventConsumer {
             }
             self.failed(&error)
         })
-    }
-
-    async fn make(
-        &self,
-        stream: &str,
-        name: &str,
-        filters: Vec<String>,
-        start: Option<u64>,
-    ) -> Result<(), Error> {
-        let mut config = self.config();
-        config["name"] = name.into();
-        config["durable_name"] = name.into();
-        config["filter_subjects"] = filters.into();
-        match start {
-            Some(start) => {
-                config["deliver_policy"] = "by_start_sequence".into();
-                config["opt_start_seq"] = start.max(1).into();
-            }
-            None => config["deliver_policy"] = "all".into(),
-        }
-        let body = json!({"stream_name": stream, "config": config, "action": "create"});
-        let made =
-            self.server.requests.api::<Value>(&format!("CONSUMER.CREATE.{stream}.{name}"), &body).await;
-        made.map(drop).map_err(|error| self.failed(&error))
     }
 
     /// Waits a little until what is in hand is settled, and the server knows.

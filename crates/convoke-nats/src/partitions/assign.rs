@@ -14,6 +14,12 @@ pub(crate) struct MembersView {
     pub(super) expected: BTreeSet<String>,
     /// All members want the same names as we do.
     pub(super) of_one_mind: bool,
+    /// True if a member runs format 2, whose readers do not follow the positions of event types.
+    pub(super) has_format_2: bool,
+    /// True if we are leaving the group.
+    pub(super) leaving: bool,
+    /// True if ranges have waited so long for a member with the name they need that there is none.
+    pub(super) needs_unmet: bool,
 }
 
 /// A member is a run of a node: `<node id>/<run>`. Later runs of a node have later names.
@@ -29,27 +35,36 @@ impl MembersView {
         known().any(|member| member == owner) && !known().any(succeeds)
     }
 
-    /// The names to ask for: never fewer than another member may want.
-    pub(super) fn names(&self, known: &[String], ours: &[String]) -> Vec<String> {
-        let mut names = ours.to_vec();
-        if !self.of_one_mind {
-            names.extend(known.iter().filter(|name| !ours.contains(name)).cloned());
-        }
-        names.sort();
-        names
+    /// Returns `true` if all readers are known to follow the positions of event types. Until then no type is added: a reader of
+    /// format 2 would handle the other types again from the added one's position.
+    pub(super) fn all_follow_positions(&self) -> bool {
+        !self.has_format_2
+            && self.expected.iter().all(|reader| self.members.contains_key(reader) || !self.is_there(reader))
     }
 }
 
 impl PartitionAssignment {
+    /// The names to ask for: never fewer than another member may want.
+    fn names(&self, view: &MembersView, ours: &[String]) -> Vec<String> {
+        let is_unmet =
+            |name| view.needs_unmet && self.ranges.iter().any(|range| range.needs.as_ref() == Some(name));
+        let is_wanted = |name| ours.contains(name) || !view.of_one_mind && !is_unmet(name);
+        let mut names: BTreeSet<_> = self.selection.names.iter().filter(|name| is_wanted(name)).collect();
+        if view.all_follow_positions() && !view.leaving || names.is_empty() {
+            names.extend(ours);
+        }
+        names.into_iter().cloned().collect()
+    }
+
     /// The assignment that we make of it: ranges of members that are gone are free, and we take what is missing to our
     /// share, from others when they let go.
     pub(super) fn planned(&self, view: &MembersView, ours: &[String]) -> Self {
         let mut plan = self.clone();
-        let names = view.names(&plan.names, ours);
-        if names != plan.names {
-            plan.names = names;
-            plan.ranges.iter_mut().for_each(|range| range.generation += 1);
+        plan.selection.names = self.names(view, ours);
+        if plan.selection.names != self.selection.names {
+            plan.restart_ranges();
         }
+        plan.selection.mixed |= !view.has_format_2 && !plan.is_covered_by(ours);
         for range in &mut plan.ranges {
             if range.next.as_deref().is_some_and(|next| !view.is_there(next)) {
                 range.next = None;
@@ -59,8 +74,22 @@ impl PartitionAssignment {
                 range.give(next);
             }
         }
-        plan.take_share(view);
+        if view.members.values().any(|takes| *takes) {
+            plan.take_share(view);
+        } else if !view.leaving {
+            plan.take_what_we_can_read(view, ours);
+        }
         plan
+    }
+
+    /// While no member has a handler for every name, a range stays with its reader until that one meets an event that it
+    /// cannot handle. Levelling the shares would move it to a member that cannot go on.
+    fn take_what_we_can_read(&mut self, view: &MembersView, ours: &[String]) {
+        for range in self.ranges.iter_mut().filter(|range| range.owner.is_none()) {
+            if range.needs.as_ref().is_none_or(|name| ours.contains(name)) {
+                range.give(Some(view.me.clone()));
+            }
+        }
     }
 
     /// Takes free ranges first, then those of which their holders have too many.
@@ -116,7 +145,7 @@ mod tests {
     /// What `me` knows when it hears these members, itself among them.
     fn view(me: &str, members: &[(&str, bool)]) -> MembersView {
         let members = members.iter().map(|(member, takes)| ((*member).to_owned(), *takes)).collect();
-        MembersView { me: me.to_owned(), members, expected: BTreeSet::new(), of_one_mind: true }
+        MembersView { me: me.to_owned(), members, of_one_mind: true, ..MembersView::default() }
     }
 
     fn names(names: &[&str]) -> Vec<String> {
@@ -240,12 +269,38 @@ mod tests {
         let members = [("a/1", true), ("b/1", true)];
         let mixed = MembersView { of_one_mind: false, ..view("b/1", &members) };
         let both = one.planned(&mixed, &names(&["b"]));
-        assert_eq!(both.names, ["a", "b"]);
+        assert_eq!(both.selection.names, ["a", "b"]);
         assert!(
             both.ranges.iter().zip(&one.ranges).all(|(now, before)| now.generation == before.generation + 1)
         );
-        assert_eq!(both.planned(&mixed, &names(&["a"])).names, ["a", "b"], "the older node takes none away");
-        assert_eq!(both.planned(&view("b/1", &members), &names(&["b"])).names, ["b"]);
+        assert_eq!(
+            both.planned(&mixed, &names(&["a"])).selection.names,
+            ["a", "b"],
+            "the older node takes none away"
+        );
+        assert_eq!(both.planned(&view("b/1", &members), &names(&["b"])).selection.names, ["b"]);
+    }
+
+    #[test]
+    fn no_name_is_added_while_a_reader_may_run_format_2() {
+        let one = settled(fresh(), &[("a/1", true)]);
+        let alone = MembersView { of_one_mind: false, ..view("b/1", &[("b/1", true)]) };
+        let unheard = MembersView { expected: ["a/1".to_owned()].into(), ..alone.clone() };
+        for view in [unheard, MembersView { has_format_2: true, ..alone }] {
+            assert_eq!(one.planned(&view, &names(&["a", "b"])).selection.names, ["a"]);
+        }
+    }
+
+    #[test]
+    fn a_range_waits_for_a_member_with_the_name_it_needs_but_not_for_ever() {
+        let mut split = PartitionAssignment::new(names(&["a", "b", "c"]), 7);
+        split.ranges[0].needs = Some("c".to_owned());
+        let mixed = MembersView { of_one_mind: false, ..view("b/1", &[("b/1", false)]) };
+        check(&split.planned(&mixed, &names(&["a", "b"])), &[("b/1", RANGES - 1), ("nobody", 1)]);
+        check(&split.planned(&mixed, &names(&["a", "c"])), &[("b/1", RANGES)]);
+        let unmet = split.planned(&MembersView { needs_unmet: true, ..mixed }, &names(&["a"]));
+        assert_eq!(unmet.selection.names, ["a", "b"]);
+        check(&unmet, &[("b/1", RANGES)]);
     }
 
     #[test]

@@ -1,4 +1,7 @@
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::consumer::GroupSelection;
 
 /// Parts that the partitions of a group are divided into: as many nodes share the keyed events of a group at most.
 pub(crate) const RANGES: usize = 16;
@@ -7,8 +10,8 @@ pub(crate) const RANGES: usize = 16;
 /// unread one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PartitionAssignment {
-    /// The wire names that the ranges' consumers ask for.
-    pub(super) names: Vec<String>,
+    #[serde(flatten)]
+    pub(super) selection: GroupSelection,
     pub(super) ranges: Vec<PartitionRange>,
 }
 
@@ -20,13 +23,16 @@ pub(super) struct PartitionRange {
     pub(super) generation: u64,
     /// The member that gets the range when its owner has settled what it has in hand.
     pub(super) next: Option<String>,
+    /// The wire name of the next event, if the last owner gave the range up because it had no handler for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) needs: Option<String>,
 }
 
 impl PartitionAssignment {
     /// Nobody's. Generations begin with a number that no earlier record reached: the time.
     pub(super) fn new(names: Vec<String>, first_generation: u64) -> Self {
         Self {
-            names,
+            selection: GroupSelection { names, ..GroupSelection::default() },
             ranges: vec![
                 PartitionRange { generation: first_generation, ..PartitionRange::default() };
                 RANGES
@@ -39,16 +45,34 @@ impl PartitionAssignment {
         self.ranges.len() == RANGES
     }
 
+    /// Returns `true` if a member with these names can handle every event that the group reads.
+    pub(super) fn is_covered_by(&self, names: &[String]) -> bool {
+        self.selection.names.iter().all(|name| names.contains(name))
+    }
+
+    /// Has each range read by a new consumer, which follows the selection.
+    pub(super) fn restart_ranges(&mut self) {
+        for range in &mut self.ranges {
+            range.generation += 1;
+            range.needs = None;
+        }
+    }
+
     /// The members that have ranges, or will have some.
     pub(super) fn readers(&self) -> impl Iterator<Item = &String> {
         self.ranges.iter().flat_map(|range| range.owner.iter().chain(&range.next))
     }
 }
 
+/// Later than that of any record that was there before and is lost.
+pub(super) fn first_generation() -> u64 {
+    Uuid::now_v7().get_timestamp().map_or(0, |time| time.to_unix().0)
+}
+
 impl PartitionRange {
     /// From now on this one reads it, from a consumer of its own.
     pub(super) fn give(&mut self, owner: Option<String>) {
-        *self = Self { owner, generation: self.generation + 1, next: None };
+        *self = Self { owner, generation: self.generation + 1, next: None, needs: None };
     }
 
     /// The member that will have the range when everything that is planned has happened.

@@ -51,6 +51,9 @@ pub(super) struct MemberPart {
     pub(super) takes: bool,
     /// True if it has partitions, or will.
     pub(super) reads: bool,
+    /// True if it follows the positions of event types. Members of format 2 do not.
+    #[serde(default)]
+    pub(super) positions: bool,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -158,6 +161,7 @@ impl GroupMembership {
         for (member, heard) in &self.heard {
             if let Some(part) = heard.groups.get(group) {
                 view.members.insert(member.clone(), part.takes);
+                view.has_format_2 |= !part.positions;
             }
         }
         view
@@ -171,7 +175,7 @@ mod tests {
     const GROUP: &str = "billing";
 
     fn part(names: u64, reads: bool) -> MemberPart {
-        MemberPart { names, takes: true, reads }
+        MemberPart { names, takes: true, reads, positions: true }
     }
 
     /// Members of one group that hear each other without delay, on a clock of their own.

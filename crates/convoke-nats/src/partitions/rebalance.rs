@@ -1,5 +1,7 @@
 //! One node's part in a group: agrees with the others, through a record on NATS, who reads which range, and reads its own.
 
+mod rollout;
+
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use async_nats::{Message, Subscriber, header::NATS_SEQUENCE};
@@ -11,17 +13,16 @@ use tokio::{
     time::{Instant, interval, sleep_until, timeout},
 };
 use tokio_util::sync::CancellationToken;
-use uuid::Uuid;
 
 use super::{
     assign::MembersView,
-    assignment::{PartitionAssignment, RANGES},
+    assignment::{PartitionAssignment, RANGES, first_generation},
     members::GroupMembers,
     membership::MemberPart,
 };
 use crate::{
     Error,
-    consumer::{ConsumerCursor, EventConsumer, ReadingEnd},
+    consumer::{ConsumerCursor, EventConsumer, GroupSelection, ReadingEnd},
     stores::NodeRecords,
     subjects::ConsumerPartitions,
     task::OwnedTask,
@@ -66,6 +67,9 @@ pub(crate) struct PartitionRebalancer {
     abstains_until: Option<Instant>,
     again_at: Instant,
     backoff: Backoff,
+    rollout: rollout::Rollout,
+    /// Ends the first reading of events without a key, whose consumer may have been retired.
+    first_unkeyed: CancellationToken,
 }
 
 /// The reading of a range.
@@ -87,6 +91,8 @@ enum RangeReaderState {
     },
     Ended {
         generation: u64,
+        /// The wire name of the next event, if this member has no handler for it.
+        lacks: Option<String>,
     },
 }
 
@@ -109,6 +115,8 @@ impl PartitionRebalancer {
         names.sort();
         names.dedup();
         Self {
+            rollout: rollout::Rollout::default(),
+            first_unkeyed: shared.server.work.leaving.child_token(),
             shared,
             members,
             records,
@@ -131,11 +139,18 @@ impl PartitionRebalancer {
     /// Runs until the node has left. `attached` hears of the first attach, or why there will be none.
     pub(crate) async fn run(mut self, attached: oneshot::Sender<Result<(), Error>>) {
         let (told, first) = oneshot::channel();
-        let shared = self.shared.clone().run(told);
+        let (unkeyed, over) = (self.shared.clone(), self.first_unkeyed.clone());
+        let shared = async move {
+            EventConsumer { over: Some(over.clone()), ..unkeyed.clone() }.run(told).await;
+            if over.is_cancelled() && !unkeyed.server.work.leaving.is_cancelled() {
+                unkeyed.run(oneshot::channel().0).await;
+            }
+        };
+        self.await_selection();
         let partitions = async {
             match first.await {
                 Ok(Ok(())) => {
-                    drop(attached.send(Ok(())));
+                    self.rollout.attached = Some(attached);
                     self.run_ranges().await;
                 }
                 Ok(Err(error)) => drop(attached.send(Err(error))),
@@ -206,8 +221,11 @@ impl PartitionRebalancer {
     fn announce(&self) {
         let reads =
             self.known.as_ref().is_some_and(|(_, known)| known.readers().any(|who| *who == self.members.me));
-        let takes = !self.leaving && self.abstains_until.is_none();
-        self.members.join(&self.group, MemberPart { names: digest(&self.names), takes, reads });
+        // A range is read in order, so it belongs with a member that can handle all of its events.
+        let covers = self.known.as_ref().is_none_or(|(_, known)| known.is_covered_by(&self.names));
+        let takes = covers && !self.leaving && self.abstains_until.is_none();
+        self.members
+            .join(&self.group, MemberPart { names: digest(&self.names), takes, reads, positions: true });
     }
 
     fn waits_to_begin_anew(&self) -> bool {
@@ -225,10 +243,11 @@ impl PartitionRebalancer {
 
     fn reader_ended(&mut self, report: ReadingReport) {
         let ReadingReport { range, generation, cursor, ended } = report;
+        let lacks = if let ReadingEnd::Lacks(name) = &ended { Some(name.clone()) } else { None };
         self.ranges[range] =
-            RangeReader { state: RangeReaderState::Ended { generation }, cursor: Some(cursor) };
+            RangeReader { state: RangeReaderState::Ended { generation, lacks }, cursor: Some(cursor) };
         let why = match ended {
-            ReadingEnd::Over => return,
+            ReadingEnd::Over | ReadingEnd::Lacks(_) => return,
             ReadingEnd::Lost(why) => {
                 self.stale = true; // perhaps it is another node's
                 why
@@ -268,7 +287,7 @@ impl PartitionRebalancer {
             let plan = self.with_ends(known.clone()).planned(&self.view(), &self.names);
             if plan == known && self.known.is_some() {
                 self.follow(&plan);
-                return Ok(());
+                return self.follow_selection().await;
             }
             let content = serde_json::to_vec(&plan).map_err(Error::refused)?;
             let subject = self.shared.names.assignment_record(&self.group);
@@ -287,7 +306,8 @@ impl PartitionRebalancer {
     }
 
     fn view(&self) -> MembersView {
-        self.members.view(&self.group, &self.named, self.names_since)
+        let view = self.members.view(&self.group, &self.named, self.names_since);
+        MembersView { leaving: self.leaving, needs_unmet: self.rollout.needs_unmet(), ..view }
     }
 
     async fn read(&mut self) -> Result<(), Error> {
@@ -319,7 +339,7 @@ impl PartitionRebalancer {
     fn learn(&mut self, record: Option<(u64, PartitionAssignment)>) {
         let now = Instant::now();
         let names = |record: &Option<(u64, PartitionAssignment)>| {
-            record.as_ref().map(|(_, known)| known.names.clone())
+            record.as_ref().map(|(_, known)| known.selection.names.clone())
         };
         if names(&record) != names(&self.known) {
             self.names_since = now;
@@ -327,6 +347,7 @@ impl PartitionRebalancer {
         let readers = record.iter().flat_map(|(_, known)| known.readers());
         self.named = readers.map(|who| (who.clone(), self.named.get(who).copied().unwrap_or(now))).collect();
         (self.known, self.read_at, self.stale) = (record, now, false);
+        self.note_selection();
         self.announce();
     }
 
@@ -338,9 +359,15 @@ impl PartitionRebalancer {
                 continue;
             }
             let to_go = self.leaving || range.next.is_some();
-            match reading.state {
-                RangeReaderState::Ended { generation }
-                    if generation == range.generation && (to_go || may_begin_anew) =>
+            match &reading.state {
+                RangeReaderState::Ended { generation, lacks: Some(name) }
+                    if *generation == range.generation =>
+                {
+                    range.ended(true);
+                    range.needs = range.owner.is_none().then(|| name.clone());
+                }
+                RangeReaderState::Ended { generation, .. }
+                    if *generation == range.generation && (to_go || may_begin_anew) =>
                 {
                     range.ended(self.leaving)
                 }
@@ -361,19 +388,19 @@ impl PartitionRebalancer {
                 {
                     over.cancel()
                 }
-                RangeReaderState::Ended { generation } if !ours || *generation != range.generation => {
+                RangeReaderState::Ended { generation, .. } if !ours || *generation != range.generation => {
                     self.ranges[index].state = RangeReaderState::Idle;
                     self.shared.server.health.consumer_runs(&self.label(index));
                 }
                 _ => {}
             }
             if stays && matches!(self.ranges[index].state, RangeReaderState::Idle) {
-                self.begin(index, range.generation);
+                self.begin(index, range.generation, plan.selection.clone());
             }
         }
     }
 
-    fn begin(&mut self, range: usize, generation: u64) {
+    fn begin(&mut self, range: usize, generation: u64, selection: GroupSelection) {
         let over = CancellationToken::new();
         let reader = EventConsumer {
             name: format!("{}={range:02}={generation}", self.shared.name),
@@ -383,18 +410,12 @@ impl PartitionRebalancer {
         };
         let (label, ended) = (self.label(range), self.ended.0.clone());
         let mut cursor = self.ranges[range].cursor.take().unwrap_or_default();
-        let names = self.known.as_ref().map_or_else(|| self.names.clone(), |(_, known)| known.names.clone());
         let task = OwnedTask::spawn(async move {
-            let end = reader.read_range(&label, generation, &names, &mut cursor).await;
+            let end = reader.read_range(&label, generation, &selection, &mut cursor).await;
             drop(ended.send(ReadingReport { range, generation, cursor, ended: end }).await); // fails when the node is gone
         });
         self.ranges[range].state = RangeReaderState::Runs { generation, over, _task: task };
     }
-}
-
-/// Later than that of any record that was there before and is lost.
-fn first_generation() -> u64 {
-    Uuid::now_v7().get_timestamp().map_or(0, |time| time.to_unix().0)
 }
 
 /// Equal for equal names, which are sorted.

@@ -4,7 +4,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use async_nats::jetstream;
 use convoke_conformance::TcpProxy;
-use convoke_core::backend::transport::{Outgoing, Settled, Subscription, Transport as _, partition_of};
+use convoke_core::backend::transport::{
+    Outgoing, PARTITION_UNKEYED, Settled, Subscription, Transport as _, partition_of,
+};
 use convoke_nats::Transport;
 use convoke_testing::{eventually, eventually_within};
 use futures_util::StreamExt;
@@ -132,6 +134,32 @@ async fn a_newer_member_brings_its_names_and_an_older_one_loses_nothing() {
     })
     .await;
     assert_eq!(shipped(&of_older), 0);
+}
+
+#[tokio::test]
+async fn a_canary_makes_no_dead_letters_of_events_that_only_it_handles() {
+    let Some(server) = server("canary").await else { return };
+    let (of_older, of_canary, mut members) = (Recorder::new(), Recorder::new(), Vec::new());
+    for (name, names, seen) in [("n1", &[PLACED][..], &of_older), ("n2", &[PLACED, SHIPPED], &of_canary)] {
+        let member = Transport::connect_with(config(&server.url()).deliveries_max(2))
+            .await
+            .expect("a good configuration");
+        member.open(&identity(name)).await.expect("it opens");
+        consume(&member, billing(), names, seen.clone()).await;
+        members.push(member);
+    }
+    for key in 0..KEYS {
+        let unkeyed = Outgoing { partition: PARTITION_UNKEYED, ..keyed(SHIPPED, key, 1) };
+        for event in [keyed(SHIPPED, key, 0), unkeyed] {
+            members[0].publish(event, soon(10)).await.expect("it is stored");
+        }
+    }
+    eventually_within(Duration::from_secs(60), "the canary has all", || async {
+        of_canary.counts().len() == 2 * KEYS
+    })
+    .await;
+    assert_eq!(of_older.texts(), Vec::<String>::new());
+    assert_eq!(crate::support::stored(&server, "CONVOKE_DEAD").await, 0);
 }
 
 #[tokio::test]

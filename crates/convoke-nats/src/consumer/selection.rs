@@ -1,0 +1,146 @@
+//! Decides where a group's next consumer starts, when event types are added, removed or rewound.
+//!
+//! Each type has its own position. An added type starts where the group last stopped reading it, or at the beginning of the
+//! stream. The consumer starts at the lowest position, and events of the other types are acknowledged unhandled up to theirs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::{
+    EventConsumer,
+    info::{ConsumerInfo, READ_UNTIL},
+};
+use crate::{
+    Error,
+    declare::StreamInfo,
+    subjects::{ConsumerPartitions, StreamSource},
+};
+
+/// Metadata: the positions of the types that are not at the consumer's own position.
+const POSITIONS: &str = "convoke-positions";
+/// Metadata: the id of the last rewind that was applied.
+const REWIND: &str = "convoke-rewind";
+
+/// What a group's consumers read.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct GroupSelection {
+    /// The wire names, sorted.
+    pub(crate) names: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) rewind: Option<GroupRewind>,
+    /// True once a member has lacked one of the names. It cannot be told from a member that fails, so deliveries of events
+    /// without a key are no longer counted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) mixed: bool,
+}
+
+/// An operator's request to read again from a sequence number. Each consumer applies it once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct GroupRewind {
+    pub(crate) id: u64,
+    pub(crate) sequence: u64,
+}
+
+/// For each event type, the first sequence number that is not handled.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct TypePositions(BTreeMap<String, u64>);
+
+impl TypePositions {
+    pub(super) fn of(info: &ConsumerInfo) -> Self {
+        info.metadata(POSITIONS).unwrap_or_default()
+    }
+
+    pub(super) fn has_handled(&self, name: &str, sequence: u64) -> bool {
+        self.0.get(name).is_some_and(|next| sequence < *next)
+    }
+}
+
+impl GroupSelection {
+    /// The sequence number to go back to, if this consumer has not done so yet.
+    pub(crate) fn pending_rewind(&self, info: &ConsumerInfo) -> Option<u64> {
+        self.rewind.filter(|rewind| info.metadata(REWIND) != Some(rewind.id)).map(|rewind| rewind.sequence)
+    }
+}
+
+impl EventConsumer {
+    fn names_of<'a>(&self, info: &'a ConsumerInfo) -> BTreeSet<&'a str> {
+        info.filters().into_iter().filter_map(|filter| self.names.stored_name(filter)).collect()
+    }
+
+    /// Returns `true` if the consumer reads what is selected.
+    pub(super) fn follows(&self, info: &ConsumerInfo, selection: &GroupSelection) -> bool {
+        self.names_of(info).into_iter().eq(&selection.names) && selection.pending_rewind(info).is_none()
+    }
+
+    /// The configuration of the consumer that takes over from `previous`. Events from `replaced_from` on are read again.
+    pub(super) async fn successor(
+        &self,
+        stream: &StreamInfo,
+        previous: Option<&ConsumerInfo>,
+        selection: &GroupSelection,
+        replaced_from: Option<u64>,
+    ) -> Result<Value, Error> {
+        let (mut positions, mut start, mut read_until) = (BTreeMap::new(), stream.first_kept(), 0);
+        if let Some(previous) = previous {
+            let next =
+                self.start_within(stream, previous.next_unacknowledged(), previous.read_until()).await?;
+            positions = TypePositions::of(previous).0;
+            for name in self.names_of(previous) {
+                let position = positions.entry(name.to_owned()).or_default();
+                *position = next.max(*position);
+            }
+            let back_to = selection.pending_rewind(previous).into_iter().chain(replaced_from).min();
+            positions
+                .values_mut()
+                .for_each(|position| *position = back_to.unwrap_or(u64::MAX).min(*position));
+            start = self.first_unhandled(&positions, &selection.names, next).await?.max(start);
+            let is_valid = start == next && back_to.is_none();
+            read_until = previous.read_until().unwrap_or(stream.state.last_seq) * u64::from(is_valid);
+        }
+        // A type that is read and has no entry is at the consumer's own position. One that is not read is at the beginning.
+        let implied =
+            |name: &String| if selection.names.contains(name) { start } else { stream.first_kept() };
+        positions.retain(|name, position| *position > implied(name));
+        let mut config = self.config();
+        config["filter_subjects"] = self.filters(&selection.names).into();
+        config["deliver_policy"] = "by_start_sequence".into();
+        config["opt_start_seq"] = start.into();
+        config["metadata"] = json!({
+            READ_UNTIL: read_until.to_string(),
+            POSITIONS: json!(positions).to_string(),
+            REWIND: json!(selection.rewind.map(|rewind| rewind.id)).to_string(),
+        });
+        Ok(config)
+    }
+
+    /// The first event before `next` that is not handled, or `next`. Looking it up saves reading the stream again for a type
+    /// that was never published.
+    async fn first_unhandled(
+        &self,
+        positions: &BTreeMap<String, u64>,
+        names: &[String],
+        next: u64,
+    ) -> Result<u64, Error> {
+        let partitions = match self.partitions {
+            ConsumerPartitions::Range(_) => ConsumerPartitions::All, // one lookup instead of four
+            other => other,
+        };
+        let mut first = next;
+        for name in names {
+            let position = positions.get(name).copied().unwrap_or(1);
+            for subject in self.names.stored_in(StreamSource::Events, partitions, name) {
+                if position < first {
+                    let found = self
+                        .events()
+                        .next_of(&subject, position)
+                        .await
+                        .map_err(|error| self.failed(&error))?;
+                    first = found.map_or(first, |(sequence, _)| sequence.min(first));
+                }
+            }
+        }
+        Ok(first)
+    }
+}
