@@ -4,8 +4,9 @@ use std::{collections::BTreeMap, time::Duration};
 use futures_util::{StreamExt, future::join_all, stream};
 use tokio::{sync::oneshot, time::Instant};
 use tracing::{debug, error, warn};
+use uuid::Uuid;
 
-use super::{OutboxRelay, RowsNotice};
+use super::{HeldRows, OutboxRelay, RowsNotice};
 use crate::{
     PARTITION_UNKEYED, RowBatch, RowResult, SlotLease, StagedRow, TransportErrorKind, TransportHealth,
     shared::NodeShared,
@@ -15,6 +16,8 @@ use crate::{
 
 /// Slots that one sweep looks at together.
 const SWEEP_AT_ONCE: usize = 16;
+/// The longest time that the broker may take to find out which rows it already has.
+const FIND_PUBLISHED_MAX: Duration = Duration::from_secs(30);
 
 impl OutboxRelay {
     /// Takes the slots whose rows nobody publishes, and hands them to the relay's task. It does not wait until they are empty, which
@@ -31,14 +34,14 @@ impl OutboxRelay {
         stream::iter(0..self.store.slots()).for_each_concurrent(SWEEP_AT_ONCE, sweep_slot).await;
     }
 
-    /// Takes the lease of a slot, and returns its first rows with the time at which it asked for the lease.
-    async fn take_slot(&self, slot: u16) -> Option<(RowBatch, Instant)> {
+    /// Takes the lease of a slot, and returns its first rows.
+    async fn take_slot(&self, slot: u16) -> Option<HeldRows> {
         let since = Instant::now();
         let taken = self.store.take(&self.outbox, slot).await;
         let slot_state =
             taken.inspect_err(|error| debug!(%error, slot, "the outbox cannot be looked at")).ok()?;
         self.lags.note(slot, &slot_state);
-        Some((slot_state.batch?, since))
+        Some(HeldRows { batch: slot_state.batch?, since, waited: slot_state.oldest })
     }
 }
 
@@ -54,18 +57,19 @@ impl NodeShared {
         &self,
         relay: &OutboxRelay,
         slot: u16,
-        batch: Option<(RowBatch, Instant)>,
+        batch: Option<HeldRows>,
         mut relayed: Option<oneshot::Sender<()>>,
     ) {
         let _draining = relay.active_drains.enter(slot);
         let batch = if batch.is_some() { batch } else { relay.take_slot(slot).await };
-        let Some((first, mut since)) = batch else { return };
-        let mut next = Some(first);
+        let Some(held) = batch else { return };
+        let Some((held, mut published)) = self.without_repeats(relay, slot, held).await else { return };
+        let (mut next, mut since) = (Some(held.batch), held.since);
         while let Some(RowBatch { fence, rows }) = next {
             let slot_lease = SlotLease { slot, fence };
             // Within this no other relay can have the slot: the store's clock started the lease no earlier.
             let deadline = since + relay.outbox.lease.mul_f64(0.6);
-            let settled = self.publish_rows(&rows, deadline).await;
+            let settled = self.publish_rows(&rows, &std::mem::take(&mut published), deadline).await;
             let all = settled.len() == rows.len();
             if let Some(relayed) = relayed.take_if(|_| all) {
                 let _ = relayed.send(()); // nobody may be waiting
@@ -73,6 +77,44 @@ impl NodeShared {
             since = Instant::now();
             next = self.settle_rows(relay, slot_lease, &settled, all).await;
         }
+    }
+
+    /// Returns the rows to go on with, and the ids of those that the broker already has.
+    ///
+    /// A relay that died or lost its connection may have published the slot's first batch without settling it. The broker
+    /// drops such a repeat only within its duplicate window.
+    async fn without_repeats(
+        &self,
+        relay: &OutboxRelay,
+        slot: u16,
+        held: HeldRows,
+    ) -> Option<(HeldRows, Vec<Uuid>)> {
+        let Some(waited) = held.waited else { return Some((held, Vec::new())) };
+        let staged = held.batch.rows.iter().filter_map(|(_, row)| row.staged().ok());
+        let events: Vec<_> =
+            staged.filter(|row| matches!(row.due, StagedDue::Published)).map(|row| row.message).collect();
+        let asked = self.transport.find_published(
+            &events,
+            waited + held.since.elapsed(),
+            Instant::now() + FIND_PUBLISHED_MAX,
+        );
+        let published = match asked.await {
+            Ok(published) => published,
+            Err(error) if error.kind() == TransportErrorKind::TimedOut => {
+                warn!(
+                    slot,
+                    "failed to find out in time whether outbox events were published; they may be handled twice"
+                );
+                Vec::new()
+            }
+            Err(error) => {
+                debug!(slot, %error, "failed to find out whether outbox events were published; retrying");
+                self.settle_rows(relay, SlotLease { slot, fence: held.batch.fence }, &[], false).await;
+                return None;
+            }
+        };
+        let is_lease_fresh = held.since.elapsed() < relay.outbox.lease / 4;
+        Some((if is_lease_fresh { held } else { relay.take_slot(slot).await? }, published))
     }
 
     /// Settles rows, and returns what comes next when all went well.
@@ -106,9 +148,19 @@ impl NodeShared {
 
     /// Publishes rows: of equal keys one after the other, up to the first that fails, others together. Answers
     /// those that the broker has, or will never take.
-    async fn publish_rows(&self, rows: &[(String, StagedRow)], deadline: Instant) -> Vec<RowResult> {
+    async fn publish_rows(
+        &self,
+        rows: &[(String, StagedRow)],
+        published: &[Uuid],
+        deadline: Instant,
+    ) -> Vec<RowResult> {
+        let mut settled = Vec::new();
         let mut partitions: BTreeMap<(u8, usize), Partition<'_>> = BTreeMap::new();
         for (index, (place, row)) in rows.iter().enumerate() {
+            if published.contains(&row.id) {
+                settled.push(RowResult { place: place.clone(), set_aside: None });
+                continue;
+            }
             let staged = row.staged();
             let partition = match &staged {
                 Ok(staged) if staged.message.partition != PARTITION_UNKEYED => (staged.message.partition, 0),
@@ -118,7 +170,8 @@ impl NodeShared {
         }
         let partitions =
             partitions.into_values().map(|partition| self.publish_partition(partition, deadline));
-        join_all(partitions).await.into_iter().flatten().collect()
+        settled.extend(join_all(partitions).await.into_iter().flatten());
+        settled
     }
 
     async fn publish_partition(&self, partition: Partition<'_>, deadline: Instant) -> Vec<RowResult> {
