@@ -1,0 +1,70 @@
+//! Transactional outbox: a row, the reply and an event are committed in one Postgres transaction.
+//!
+//! ```sh
+//! createdb sales
+//! DATABASE_URL=postgres://localhost/sales cargo run -p convoke --features run,postgres --example sql_outbox
+//! curl localhost:8080/sales -H 'content-type: application/json' -d '{"product":"tea","quantity":2}'
+//! psql sales -c 'SELECT * FROM totals'
+//! ```
+use axum::{Router, routing::post};
+use convoke::sql::{
+    Stores, Tx,
+    sqlx::{self, PgPool, Postgres},
+};
+use convoke::{App, Command, Context, Event, Handled, Outcome, handler, http::command};
+use serde::{Deserialize, Serialize};
+
+/// The lock lets several nodes start at the same time.
+const SCHEMA: &str = "
+    SELECT pg_advisory_xact_lock(1);
+    CREATE TABLE IF NOT EXISTS sales (id text PRIMARY KEY, product text NOT NULL, quantity bigint NOT NULL);
+    CREATE TABLE IF NOT EXISTS totals (product text PRIMARY KEY, quantity bigint NOT NULL);";
+
+#[derive(Clone, Serialize, Deserialize, Command)]
+#[command(name = "sales.record.v1", reply = String, idempotent)]
+struct RecordSale {
+    product: String,
+    quantity: u32,
+}
+
+#[derive(Clone, Serialize, Deserialize, Event)]
+#[event(name = "sales.recorded.v1", key = product)]
+struct SaleRecorded {
+    product: String,
+    quantity: u32,
+}
+
+/// Convoke commits `tx` if the handler returns `Ok`, and rolls it back otherwise.
+#[handler]
+async fn record(cmd: RecordSale, cx: &Context, mut tx: Tx<Postgres>) -> Outcome<RecordSale> {
+    let id = cx.id().to_string();
+    let insert = sqlx::query("INSERT INTO sales VALUES ($1, $2, $3)");
+    insert.bind(&id).bind(&cmd.product).bind(i64::from(cmd.quantity)).execute(&mut *tx).await?;
+    cx.publish(SaleRecorded { product: cmd.product, quantity: cmd.quantity });
+    Ok(id)
+}
+
+/// All nodes share the table, so this projection needs a group. Without one, every node would add the sale.
+#[handler(group = "totals")]
+async fn add_to_totals(event: SaleRecorded, mut tx: Tx<Postgres>) -> Handled {
+    let add = sqlx::query(
+        "INSERT INTO totals VALUES ($1, $2)
+         ON CONFLICT (product) DO UPDATE SET quantity = totals.quantity + $2",
+    );
+    add.bind(event.product).bind(i64::from(event.quantity)).execute(&mut *tx).await?;
+    Ok(())
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let url = std::env::var("DATABASE_URL").map_err(|_| "set DATABASE_URL to a Postgres database")?;
+    let pool = PgPool::connect(&url).await?;
+    sqlx::raw_sql(SCHEMA).execute(&pool).await?;
+    Stores::migrate(&pool).await?;
+    let stores = Stores::connect(&pool).await?;
+
+    // `stores` holds Convoke's records. `state` lets handlers take a `Tx`.
+    let app = App::new("sales").stores(stores.clone()).state(stores).discover();
+    let routes = Router::new().route("/sales", post(command::<RecordSale>()));
+    Ok(convoke::run(app).routes(routes).await?)
+}
