@@ -59,52 +59,49 @@ pub async fn signal() {
     tokio::signal::ctrl_c().await.expect("the process may handle Ctrl-C");
 }
 
-/// The README's programs, compiled; the first one is run.
+/// The manual's Rust blocks, as doc tests.
+///
+/// Doc tests share one program, and so share their handlers and wire names. A block that starts an app therefore needs
+/// `standalone_crate`, which costs a link. Mark the others `no_run`. The `hello` package tests the quick start and the tutorial.
 #[cfg(all(doctest, feature = "run"))]
-#[doc = include_str!("../../../README.md")]
-pub struct Readme;
-
-/// The guide's programs, compiled and run.
-#[cfg(all(doctest, feature = "run"))]
-#[doc = include_str!("../../../docs/guide.md")]
-pub struct Guide;
-
-/// The first program, compiled.
-#[cfg(all(doctest, feature = "run"))]
-#[doc = include_str!("../../../docs/five-minutes.md")]
-pub struct FiveMinutes;
-
-/// The recipes' programs, compiled.
-#[cfg(all(doctest, feature = "run"))]
-#[doc = include_str!("../../../docs/how-to.md")]
-pub struct HowTo;
-
-/// The programs beside those of other frameworks, compiled.
-#[cfg(all(doctest, feature = "run"))]
-#[doc = include_str!("../../../docs/coming-from.md")]
-pub struct ComingFrom;
-
-/// The chapter on work that takes long, compiled and run.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/long-running.md")]
-pub struct GuideToLongRunningWork;
-
-/// The chapter on the cluster, compiled.
-#[cfg(all(doctest, feature = "cluster", feature = "run"))]
-#[doc = include_str!("../../../docs/guide/cluster.md")]
-pub struct GuideToTheCluster;
-
-/// The page on who may do what, compiled.
-#[cfg(all(doctest, feature = "axum"))]
-#[doc = include_str!("../../../docs/security.md")]
-pub struct Security;
-
-/// The chapter on testing, compiled and run.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/testing.md")]
-pub struct GuideToTesting;
-
-/// The chapter on backends, compiled, and its store tested.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/guide/backend.md")]
-pub struct GuideToBackends;
+mod manual {
+    #[doc = include_str!("../../../README.md")]
+    struct Readme;
+    #[doc = include_str!("../../../docs/background/comparison.md")]
+    struct Comparison;
+    #[doc = include_str!("../../../docs/guides/custom-backends.md")]
+    struct CustomBackends;
+    #[doc = include_str!("../../../docs/guides/errors.md")]
+    struct Errors;
+    #[doc = include_str!("../../../docs/guides/events.md")]
+    struct Events;
+    #[doc = include_str!("../../../docs/guides/handlers.md")]
+    struct Handlers;
+    #[doc = include_str!("../../../docs/guides/http.md")]
+    struct Http;
+    #[doc = include_str!("../../../docs/guides/idempotency.md")]
+    struct Idempotency;
+    #[doc = include_str!("../../../docs/guides/jobs.md")]
+    struct Jobs;
+    #[cfg(feature = "cluster")]
+    #[doc = include_str!("../../../docs/guides/key-value-and-locks.md")]
+    struct KeyValueAndLocks;
+    #[cfg(feature = "cluster")]
+    #[doc = include_str!("../../../docs/guides/leader-election.md")]
+    struct LeaderElection;
+    #[doc = include_str!("../../../docs/guides/messages.md")]
+    struct Messages;
+    #[doc = include_str!("../../../docs/guides/middleware.md")]
+    struct Middleware;
+    #[cfg(feature = "postgres")]
+    #[doc = include_str!("../../../docs/guides/outbox.md")]
+    struct Outbox;
+    #[doc = include_str!("../../../docs/guides/schedules.md")]
+    struct Schedules;
+    #[doc = include_str!("../../../docs/guides/testing.md")]
+    struct Testing;
+    #[doc = include_str!("../../../docs/operations/logs-and-traces.md")]
+    struct LogsAndTraces;
+    #[doc = include_str!("../../../docs/operations/security.md")]
+    struct Security;
+}

@@ -18,7 +18,7 @@ use orders::{
 use tempfile::TempDir;
 use tokio::process::Command;
 
-const GUIDE: &str = include_str!("../../../docs/guide/other-languages.md");
+const GUIDE: &str = include_str!("../../../docs/guides/other-languages.md");
 /// Where `scripts/get-servers.sh python` puts what the program imports.
 const PACKAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/tools/python");
 
@@ -79,6 +79,6 @@ async fn a_python_program_places_an_order_and_hears_its_event_by_the_document_al
     let lines: Vec<_> = said.lines().collect();
     let [placed, heard] = lines[..] else { panic!("{said}") };
     let order = placed.strip_prefix("placed ").expect("the order's id");
-    assert_eq!(heard, format!("heard {order} 999.99"));
+    assert_eq!(heard, format!("received {order} 999.99"));
     running.run_until(std::future::ready(())).await.expect("it stops");
 }
