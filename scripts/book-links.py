@@ -32,8 +32,6 @@ def fitted(content, page, pages):
             return link[0]
         path, hash, heading = to.partition("#")
         file = normpath(join(dirname(page), path))
-        if file == "docs/SUMMARY.md":  # the book shows it as its sidebar, not as a page
-            return text
         if file in pages or file.startswith("docs/") or not exists(file):  # scripts/book.sh finds what is not there
             return f"[{text}]({relpath(place(file), dirname(place(page)) or '.')}{hash}{heading})"
         return text if file.endswith(text.strip("`")) else f"{text} (`{file}`)"
