@@ -8,6 +8,7 @@ use axum::handler::Handler;
 use axum::response::{IntoResponse, Response};
 use convoke_core::{
     BoxFuture, Command, Mediator, Message, Never, Problem, Query,
+    codec::FINGERPRINT_HEADER,
     request::{Call, Enqueued},
 };
 use http::{HeaderName, HeaderValue, StatusCode};
@@ -50,7 +51,14 @@ pub struct Route<M: Message, F, R = <M as Message>::Reply> {
 
 /// Dispatches a message, with the key of the request and the longest time that it may take.
 type Dispatch<M, R> =
-    for<'a> fn(&'a Mediator, M, Option<String>, Option<Duration>) -> BoxFuture<'a, RouteOutcome<R>>;
+    for<'a> fn(&'a Mediator, M, Option<RequestKey>, Option<Duration>) -> BoxFuture<'a, RouteOutcome<R>>;
+
+/// The idempotency key of a request.
+struct RequestKey {
+    key: String,
+    /// Identifies the request if its command has a default that differs in a retry, such as the current time.
+    fingerprint: Option<u128>,
+}
 
 /// The answer to a command that was stored, to be run later.
 #[derive(Debug, Clone, Serialize)]
@@ -160,7 +168,7 @@ where
 
 fn ask<M>(
     mut call: Call<'_, M>,
-    key: Option<String>,
+    key: Option<RequestKey>,
     timeout: Option<Duration>,
 ) -> BoxFuture<'_, RouteOutcome<M::Reply>>
 where
@@ -170,8 +178,11 @@ where
     if let Some(timeout) = timeout {
         call = call.timeout(timeout);
     }
-    if let Some(key) = key {
+    if let Some(RequestKey { key, fingerprint }) = key {
         call = call.idempotency_key(key);
+        if let Some(fingerprint) = fingerprint {
+            call = call.header(FINGERPRINT_HEADER, format!("{fingerprint:x}"));
+        }
     }
     Box::pin(async move { RouteOutcome::of::<M>(call.detailed().await) })
 }
@@ -179,15 +190,18 @@ where
 fn store<C: Command>(
     mediator: &Mediator,
     command: C,
-    key: Option<String>,
+    key: Option<RequestKey>,
     timeout: Option<Duration>,
 ) -> BoxFuture<'_, RouteOutcome<Accepted<C>>> {
     let mut storing = mediator.enqueue(command.clone());
     if let Some(timeout) = timeout {
         storing = storing.timeout(timeout);
     }
-    if let Some(key) = key {
+    if let Some(RequestKey { key, fingerprint }) = key {
         storing = storing.idempotency_key(key);
+        if let Some(fingerprint) = fingerprint {
+            storing = storing.header(FINGERPRINT_HEADER, format!("{fingerprint:x}"));
+        }
     }
     Box::pin(async move {
         let stored = storing.await.map(|job| Accepted { job, command });
@@ -283,8 +297,16 @@ impl<M: Message, F, R: Serialize + 'static> Route<M, F, R> {
         let mediator = Mediator::from_ref(&state);
         let caller = self.caller.as_ref().map(|name| name(&request));
         let asked = RouteRequest::of::<M>(request.headers(), caller.as_deref())?;
-        let message = self.source.message(request, &state, &mediator.limits()).await?;
-        let outcome = (self.dispatch)(&mediator, message, asked.key, self.timeout).await;
+        let limits = mediator.limits();
+        let (message, key) = match asked.key {
+            None => (self.source.message(request, &state, &limits).await?, None),
+            Some(key) => {
+                let (message, fingerprint) =
+                    self.source.message_and_fingerprint(request, &state, &limits).await?;
+                (message, Some(RequestKey { key, fingerprint }))
+            }
+        };
+        let outcome = (self.dispatch)(&mediator, message, key, self.timeout).await;
         Ok(outcome.answer(&self.replies, M::NAME, asked.accepts))
     }
 }

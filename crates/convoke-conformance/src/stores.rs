@@ -131,6 +131,16 @@ fn owned(claim: Claim, claimed: Claimed) -> Result<OwnedAnswer, Claimed> {
 
 #[doc(hidden)]
 #[macro_export]
+macro_rules! __conformance_redelivery {
+    ($fixture:path) => {
+        $crate::__conformance_stores! { @each $fixture;
+            claims { a_message_is_never_a_mismatch_with_its_own_earlier_delivery }
+        }
+    };
+}
+
+#[doc(hidden)]
+#[macro_export]
 macro_rules! __conformance_stores {
     ($fixture:path) => {
         $crate::__conformance_stores! { @each $fixture;

@@ -1,16 +1,24 @@
 //! Payloads: values to bytes, and bytes from strangers to values within [`Limits`].
 
 mod error;
+mod fieldless;
 mod fingerprint;
+mod identity;
 mod json;
 mod limits;
+mod message;
 mod msgpack;
+mod repair;
+mod serializer;
 mod shown;
 
 pub use error::{CodecError, CodecErrorKind};
-pub(crate) use fingerprint::field_fingerprints;
 pub use fingerprint::fingerprint;
+pub(crate) use fingerprint::{field_fingerprints, unit_fingerprint};
+pub use identity::{FINGERPRINT_HEADER, fingerprint_before_defaults};
+pub(crate) use identity::{command_fingerprint, equivalent_fingerprints};
 pub use limits::Limits;
+pub(crate) use message::canonical;
 pub use shown::ShownPayload;
 
 use bytes::Bytes;
@@ -98,10 +106,36 @@ impl Codec {
     /// parsers' own guards do not hold for every type: MessagePack bombs of 120 KB would overflow a worker's
     /// stack and abort the process. It costs some 0.1 µs for a payload of 200 bytes, a fraction of the reading.
     ///
+    /// A unit struct ignores the fields of a payload, and a struct reads a unit's payload as one without fields. In
+    /// MessagePack, addresses and UUIDs are also read where `T` expects their text, as it does inside tagged, untagged and
+    /// flattened shapes.
+    ///
     /// # Errors
     ///
     /// Any [`CodecErrorKind`] but [`Encode`](CodecErrorKind::Encode). The payload is then none of `T`, now or later.
     pub fn decode<'de, T>(self, payload: &'de [u8], limits: &Limits) -> Result<T, CodecError>
+    where
+        T: Deserialize<'de>,
+    {
+        self.decode_as_written(payload, limits).or_else(|error| self.decode_leniently(payload, limits, error))
+    }
+
+    #[cold]
+    fn decode_leniently<'de, T: Deserialize<'de>>(
+        self,
+        payload: &[u8],
+        limits: &Limits,
+        error: CodecError,
+    ) -> Result<T, CodecError> {
+        if error.kind() != CodecErrorKind::Malformed {
+            return Err(error);
+        }
+        let repaired = || (self == Self::MessagePack).then(|| repair::decode(payload, limits)).flatten();
+        fieldless::decode(self, payload).or_else(repaired).ok_or(error)
+    }
+
+    #[inline]
+    fn decode_as_written<'de, T>(self, payload: &'de [u8], limits: &Limits) -> Result<T, CodecError>
     where
         T: Deserialize<'de>,
     {

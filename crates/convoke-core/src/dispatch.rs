@@ -1,5 +1,6 @@
 //! One handler of one node: its types erased, its pipeline built, its limits counted.
 mod admission;
+mod fingerprints;
 mod idempotent;
 mod leader_only;
 mod run;
@@ -16,8 +17,10 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
+
 use crate::{
-    AnswerBody, CodecError, Config, DeliveryError, Limits, Message, MessageBody, MessageKind, OnDead,
+    AnswerBody, Codec, CodecError, Config, DeliveryError, Limits, Message, MessageBody, MessageKind, OnDead,
     Options, Payload, StoredOutcome,
     behavior::{PipelineLink, Wrap, pipeline},
     metrics::{HandlerMetrics, NotAdmitted},
@@ -27,7 +30,7 @@ use crate::{
 };
 
 pub(crate) use admission::AdmissionGate;
-pub(crate) use idempotent::{HeldClaim, stored_outcome, under_lease};
+pub(crate) use idempotent::{HeldClaim, under_lease};
 pub(crate) use leader_only::reached_nobody;
 pub(crate) use run::{panic_text, run_once};
 pub(crate) use serve::EndpointServer;
@@ -53,6 +56,22 @@ pub(crate) struct HandlerInfo {
 pub(crate) trait ReadMessage: Send + Sync {
     /// A message that arrived.
     fn read(&self, payload: &Payload, limits: &Limits) -> Result<Arc<dyn MessageBody>, CodecError>;
+    /// The fingerprint of a command that was read from `payload`.
+    fn fingerprint(
+        &self,
+        body: &dyn MessageBody,
+        payload: &Payload,
+        limits: &Limits,
+    ) -> Result<u128, CodecError>;
+    /// The other fingerprints that stand for the same command.
+    fn equivalent_fingerprints(
+        &self,
+        body: &dyn MessageBody,
+        payload: &Payload,
+        limits: &Limits,
+    ) -> Vec<u128>;
+    /// Encodes a reply or refusal so that its own type can decode it. `None` if that fails, or if it is of another type.
+    fn encode_answer(&self, answer: &dyn AnswerBody, codec: Codec) -> Option<Bytes>;
     /// An outcome that was stored, which can be written in each codec.
     fn stored(&self, outcome: StoredOutcome) -> Arc<dyn AnswerBody>;
 }

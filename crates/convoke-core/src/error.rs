@@ -238,7 +238,10 @@ impl From<TransportError> for DeliveryError {
             TransportErrorKind::Disconnected => Self::Disconnected,
             TransportErrorKind::TimedOut => Self::TimedOut,
             TransportErrorKind::TooLarge => Self::Invalid(Invalid::field("", error.to_string())),
-            TransportErrorKind::Unavailable | TransportErrorKind::Refused => {
+            TransportErrorKind::Refused if error.is_unencodable() => {
+                Self::Invalid(Invalid::field("", error.to_string()))
+            }
+            TransportErrorKind::Unavailable | TransportErrorKind::Refused | TransportErrorKind::NoRoom => {
                 Self::Unavailable(error.to_string())
             }
         }

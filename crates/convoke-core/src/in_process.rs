@@ -2,10 +2,12 @@
 mod bus;
 mod consumer;
 mod dead_letters;
+mod jobs;
 mod log;
 mod member;
 mod partitions;
 mod stores;
+mod versions;
 mod watch;
 
 use std::{fmt, panic::AssertUnwindSafe, sync::Arc, time::SystemTime};
@@ -15,9 +17,9 @@ use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
 use crate::{
-    BoxFuture, Capability, Codec, Consume, ConsumeSpec, DeadLetter, DeadLetters, DeliveryError, Incoming,
-    LeaveReport, NodeIdentity, Outgoing, ParkingStore, Payload, Receipt, Response, Serve, ServeSpec, Settled,
-    Transport, TransportError, TransportErrorKind, TransportHealth,
+    BoxFuture, Capability, Codec, CodecError, Consume, ConsumeSpec, DeadLetter, DeadLetters, DeliveryError,
+    Incoming, LeaveReport, NodeIdentity, Outgoing, ParkingStore, Payload, Receipt, Response, Serve,
+    ServeSpec, Settled, Transport, TransportError, TransportErrorKind, TransportHealth,
     backend::sync::Mutex,
     dispatch::EndpointServer,
     report::{NodeAnswer, NodeInspector, NodeQuestion},
@@ -198,7 +200,7 @@ impl Transport for InProcess {
     }
 
     fn publish(&self, message: Outgoing, _: Instant) -> BoxFuture<'_, Result<Receipt, TransportError>> {
-        Box::pin(async move { self.bus.publish(message).map_err(TransportError::from) })
+        Box::pin(async move { self.bus.publish(message) })
     }
 
     fn enqueue(
@@ -210,11 +212,10 @@ impl Transport for InProcess {
         Box::pin(async move {
             let after =
                 due.and_then(|due| due.duration_since(SystemTime::now()).ok()).filter(|d| !d.is_zero());
-            let stored = match after {
+            match after {
                 Some(after) => self.bus.schedule(message, after),
                 None => self.bus.enqueue(message),
-            };
-            stored.map_err(TransportError::from)
+            }
         })
     }
 
@@ -226,7 +227,9 @@ impl Transport for InProcess {
         Box::pin(async move {
             let membership = self.membership();
             let service = membership.as_ref().map_or("", |membership| membership.identity.service.as_str());
-            Ok(self.bus.letters.dead_letter(service, letter))
+            let number = self.bus.letters.dead_letter(service, letter)?;
+            self.bus.stored.notify_waiters(); // an evicted dead letter may have released its key
+            Ok(number)
         })
     }
 
@@ -284,13 +287,16 @@ impl Transport for InProcess {
     }
 }
 
+fn unencodable(error: CodecError) -> TransportError {
+    TransportError::new(TransportErrorKind::Refused, error)
+}
+
 /// A message as the other side gets it.
-fn arrival(message: Outgoing, encodes: bool) -> Result<Incoming, TransportErrorKind> {
+fn arrival(message: Outgoing, encodes: bool) -> Result<Incoming, TransportError> {
     let payload = if encodes {
-        let (codec, bytes) =
-            message.payload.encoded(Codec::default()).map_err(|_| TransportErrorKind::TooLarge)?;
+        let (codec, bytes) = message.payload.encoded(Codec::default()).map_err(unencodable)?;
         if bytes.len() > MESSAGE_BYTES_MAX {
-            return Err(TransportErrorKind::TooLarge);
+            return Err(TransportErrorKind::TooLarge.into());
         }
         Payload::Bytes { codec, bytes }
     } else {

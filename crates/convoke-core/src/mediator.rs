@@ -1,3 +1,4 @@
+mod attempts;
 mod budget;
 mod call;
 mod enqueue;
@@ -11,7 +12,7 @@ use uuid::Uuid;
 
 use crate::{
     Command, DeadLetters, DeliveryError, Envelope, Event, Health, Invalid, Never, Query, Response, SendError,
-    TransportErrorKind, frame, node::NodeInner, outgoing::MessageCause,
+    TransportErrorKind, dispatch::EndpointServer, frame, node::NodeInner, outgoing::MessageCause,
 };
 
 pub(crate) use budget::RetryBudget;
@@ -171,6 +172,11 @@ impl Mediator {
     /// The deadline of the handler this mediator was handed to.
     fn outer_deadline(&self) -> Option<Instant> {
         self.within.as_ref().map(|within| within.deadline)
+    }
+
+    /// The handler for a nested call that no other node took because this one is stopping.
+    fn draining_server(&self, name: &str) -> Option<EndpointServer> {
+        self.within.as_ref().and_then(|_| self.node.draining_server(name))
     }
 
     fn is_view(&self) -> bool {

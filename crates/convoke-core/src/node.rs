@@ -1,5 +1,6 @@
 mod failing_handlers;
 mod health;
+mod stream_gaps;
 
 use std::{
     collections::{HashMap, HashSet},
@@ -36,6 +37,7 @@ use crate::{
 pub(crate) use failing_handlers::{EventFate, FailingHandlers};
 pub use health::{ClusterHealth, Dependency, Health};
 pub(crate) use health::{HealthCheck, LastFine};
+pub(crate) use stream_gaps::StreamGaps;
 
 /// The parts that all tasks of a running node share.
 pub(crate) struct NodeInner {
@@ -46,6 +48,7 @@ pub(crate) struct NodeInner {
     pub(crate) health_checks: Vec<HealthCheck>,
     pub(crate) last_fine: LastFine,
     pub(crate) failing: FailingHandlers,
+    pub(crate) gaps: StreamGaps,
     /// Handlers of commands and queries, by wire name.
     pub(crate) endpoints: HashMap<&'static str, Arc<HandlerEndpoint>>,
     pub(crate) activity: NodeActivity,
@@ -65,6 +68,8 @@ pub(crate) struct NodeInner {
     pub(crate) forwarded: OnceLock<ForwardedRequests>,
     /// Readiness is gone, and the stop will follow.
     pub(crate) announced: watch::Sender<bool>,
+    /// True once the node no longer waits for running handlers.
+    pub(crate) drained: AtomicBool,
 }
 
 impl NodeInner {
@@ -74,6 +79,13 @@ impl NodeInner {
         let endpoint = self.endpoints.get(name)?;
         let here = !self.encodes_always() && !endpoint.awaits_views(self);
         here.then(|| EndpointServer::new(self.clone(), endpoint.clone()))
+    }
+
+    /// This node's own handler of a request, while the node has left its queue groups and waits for running handlers.
+    pub(crate) fn draining_server(self: &Arc<Self>, name: &str) -> Option<EndpointServer> {
+        let endpoint = self.endpoints.get(name)?;
+        let is_draining = self.is_stopping() && !self.drained.load(Ordering::Acquire);
+        is_draining.then(|| EndpointServer::new(self.clone(), endpoint.clone()))
     }
 
     /// Returns `true` if the bus wants everything to travel, as a test's does.
@@ -236,6 +248,9 @@ impl Node {
     /// Stops in order: readiness drops, singletons end and leadership is transferred, groups are left without losing
     /// a request, what runs is finished or handed back, what lies in the outbox is published, the connection and the
     /// membership of the cluster end. Takes at most the configuration's `leave_timeout` and a second.
+    ///
+    /// Handlers that are still running can call this node's other handlers through their context, even if no other node has
+    /// them.
     pub async fn stop(self) -> LeaveReport {
         self.left().await
     }
@@ -255,6 +270,7 @@ impl Node {
         // Calls that never left the process are in no transport's count.
         let calls = futures_util::future::join_all(self.inner.endpoints.values().map(|e| e.gate.empty()));
         let _ = timeout_at(deadline, calls).await; // their callers are in this process, and see the end
+        self.inner.drained.store(true, Ordering::Release);
         report.waiting = self.inner.drain_outbox(deadline).await;
         let closed = Instant::now() + CLOSE_TIMEOUT;
         let left = async {
@@ -306,6 +322,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 impl Drop for Node {
     fn drop(&mut self) {
         if !self.stopped {
+            self.inner.drained.store(true, Ordering::Release);
             self.inner.stop();
             if let Some(leading) = &self.inner.leading {
                 leading.abandon();

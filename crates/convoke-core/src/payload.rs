@@ -3,7 +3,7 @@ use std::{any::Any, fmt, sync::Arc};
 use bytes::Bytes;
 use serde::Serialize;
 
-use crate::{Codec, CodecError, Invalid, Message};
+use crate::{Codec, CodecError, Invalid, Kind as _, Message, MessageKind};
 
 /// The content of a message or of an answer: encoded, or still the value itself.
 ///
@@ -58,10 +58,10 @@ pub trait MessageBody: Any + Send + Sync {
     fn name(&self) -> &'static str;
     /// The format in which the message travels.
     fn codec(&self) -> Codec;
-    /// The encoded message.
+    /// The encoded message. A command's hash sets are sorted.
     ///
     /// # Errors
-    /// When it cannot be encoded.
+    /// When it cannot be encoded, or only in a way that its own type cannot decode.
     fn encode(&self, codec: Codec) -> Result<Bytes, CodecError>;
     /// Checks its content.
     ///
@@ -80,7 +80,11 @@ impl<M: Message> MessageBody for M {
         M::CODEC
     }
     fn encode(&self, codec: Codec) -> Result<Bytes, CodecError> {
-        codec.encode(self)
+        if M::Kind::KIND == MessageKind::Command {
+            codec.encode_command(self)
+        } else {
+            codec.encode_verified(self)
+        }
     }
     fn validate(&self) -> Result<(), Invalid> {
         Message::validate(self)

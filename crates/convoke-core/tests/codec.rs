@@ -1,5 +1,8 @@
 //! The codec against what strangers may send: bombs, lies, noise, and values cut short.
 
+#[path = "codec/shapes.rs"]
+mod shapes;
+
 use std::collections::BTreeMap;
 use std::thread;
 

@@ -41,7 +41,8 @@ static CLAIM: Statement = Statement::new(
         fingerprint = excluded.fingerprint, answer = excluded.answer,
         lease_until = excluded.lease_until, keep_until = excluded.keep_until
     WHERE c.keep_until <= {now}
-        OR (c.state = 0 AND c.lease_until <= {now} AND c.fingerprint = excluded.fingerprint AND c.owner <> excluded.owner)
+        OR (c.state = 0 AND c.lease_until <= {now} AND c.owner <> excluded.owner
+            AND (c.fingerprint = excluded.fingerprint OR c.message_id = excluded.message_id))
     RETURNING fence, attempt, message_id",
 );
 static LOOK: Statement = Statement::new(
@@ -196,7 +197,8 @@ impl<D: SqlDatabase> Stores<D> {
             return Ok(None);
         };
         let (state, fence, attempt, remaining) = (row.number(0), row.count(1), row.count(2), row.count(3));
-        if row.bytes(1) != claim.fingerprint.to_be_bytes() {
+        let message_id = row.uuid(2)?;
+        if row.bytes(1) != claim.fingerprint.to_be_bytes() && message_id != claim.message_id {
             return Ok(Some(Claimed::Mismatch));
         }
         if state != RUNNING {
@@ -205,7 +207,6 @@ impl<D: SqlDatabase> Stores<D> {
         }
         if row.bytes(0) == claim.owner.as_bytes() {
             // This owner has the claim already, and its answer was lost. Renewing starts the lease afresh.
-            let message_id = row.uuid(2)?;
             let holder = ClaimHolder { owner: claim.owner, fence };
             let renewed = self.renew(key, holder, claim.lease).await?;
             let owned = Claimed::Owned { fence, message_id, attempt: attempts(attempt) };

@@ -42,9 +42,18 @@ pub(super) async fn decode<T: DeserializeOwned>(
     request: Request,
     limits: &Limits,
 ) -> Result<T, ProblemDetails> {
+    decode_and_keep(request, limits).await.map(|(value, ..)| value)
+}
+
+/// Reads the body of a request, and returns its format and bytes too.
+pub(super) async fn decode_and_keep<T: DeserializeOwned>(
+    request: Request,
+    limits: &Limits,
+) -> Result<(T, Codec, Bytes), ProblemDetails> {
     let codec = codec(request.headers())?;
     let bytes = read(request, limits.payload_bytes_max).await?;
-    codec.decode(&bytes, limits).map_err(|error| undecodable::<T>(codec, &bytes, &error))
+    let value = codec.decode(&bytes, limits).map_err(|error| undecodable::<T>(codec, &bytes, &error))?;
+    Ok((value, codec, bytes))
 }
 
 fn codec(headers: &HeaderMap) -> Result<Codec, ProblemDetails> {

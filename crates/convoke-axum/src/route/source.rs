@@ -1,8 +1,11 @@
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
-use convoke_core::{Message, codec::Limits};
+use convoke_core::{
+    Message,
+    codec::{Limits, fingerprint_before_defaults},
+};
 
-use super::content::decode;
+use super::content::{decode, decode_and_keep};
 use super::field;
 
 /// The source of the message of a [`Route`](crate::Route).
@@ -20,6 +23,18 @@ pub trait Source<M, S, Via>: Clone + Send + Sync + 'static {
         state: &S,
         limits: &Limits,
     ) -> impl Future<Output = Result<M, Box<Response>>> + Send;
+
+    /// Makes the message, and the request's fingerprint if a retry of the request may yield a different message.
+    #[doc(hidden)]
+    fn message_and_fingerprint(
+        self,
+        request: Request,
+        state: &S,
+        limits: &Limits,
+    ) -> impl Future<Output = Result<(M, Option<u128>), Box<Response>>> + Send {
+        let message = self.message(request, state, limits);
+        async { Ok((message.await?, None)) }
+    }
 }
 
 /// The body is the message.
@@ -33,6 +48,18 @@ pub struct FromQuery;
 impl<M: Message, S: Sync> Source<M, S, ()> for FromBody {
     async fn message(self, request: Request, _: &S, limits: &Limits) -> Result<M, Box<Response>> {
         decode(request, limits).await.map_err(|refused| Box::new(refused.into_response()))
+    }
+
+    async fn message_and_fingerprint(
+        self,
+        request: Request,
+        _: &S,
+        limits: &Limits,
+    ) -> Result<(M, Option<u128>), Box<Response>> {
+        let decoded = decode_and_keep(request, limits).await;
+        let (message, codec, body) = decoded.map_err(|refused| Box::new(refused.into_response()))?;
+        let fingerprint = fingerprint_before_defaults(&message, codec, &body, limits);
+        Ok((message, fingerprint))
     }
 }
 

@@ -1,7 +1,10 @@
 use axum::body::Body;
 use axum::extract::Request;
-use convoke_axum::command;
+use axum::routing::post;
+use convoke::{App, Command, Outcome, handler};
+use convoke_axum::{command, enqueue};
 use http::StatusCode;
+use serde::{Deserialize, Serialize};
 
 use super::app::{PlaceOrder, start};
 use super::client::{Answer, json, send};
@@ -44,6 +47,38 @@ async fn another_body_under_the_same_key_is_refused() {
     place(&router, "key-1", ORDER).await;
     let problem = place(&router, "key-1", EMPTY).await.problem(422);
     assert_eq!((&problem["code"], &problem["executed"]), (&"key-reused".into(), &"no".into()));
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, Command)]
+#[command(name = "notes.add.v1", idempotent)]
+struct AddNote {
+    text: String,
+    #[serde(default = "std::time::SystemTime::now")]
+    at: std::time::SystemTime,
+}
+
+#[handler]
+async fn add_note(_: AddNote) -> Outcome<AddNote> {
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_default_of_the_current_time_does_not_make_a_retry_another_command() {
+    let node = App::new("notes").function(add_note).start().await.expect("it starts");
+    let router = axum::Router::new()
+        .route("/orders", post(command::<AddNote>()))
+        .route("/later", post(enqueue::<AddNote>()))
+        .with_state(node.mediator());
+    assert_eq!(place(&router, "sent", r#"{"text": "a"}"#).await.status, StatusCode::NO_CONTENT);
+    let retry = place(&router, "sent", r#"{"text":"a"}"#).await;
+    assert_eq!(retry.header("idempotent-replayed"), Some("true"));
+    place(&router, "sent", r#"{"text": "b"}"#).await.problem(422);
+
+    let later = json(Request::post("/later").header("idempotency-key", "stored"), r#"{"text": "a"}"#);
+    assert_eq!(send(&router, later).await.status, StatusCode::ACCEPTED);
+    for _ in 0..2 {
+        assert_eq!(place(&router, "stored", r#"{"text": "a"}"#).await.status, StatusCode::NO_CONTENT);
+    }
 }
 
 #[tokio::test]

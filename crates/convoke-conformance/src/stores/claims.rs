@@ -50,6 +50,23 @@ pub async fn another_payload_is_a_mismatch_while_it_runs_and_when_it_is_done(fix
     }
 }
 
+pub async fn a_message_is_never_a_mismatch_with_its_own_earlier_delivery(fixture: &Fixture) {
+    let (key, wish) = (fixture.key("k"), claim(LONG));
+    let store = fixture.other_claims();
+    let redelivery = |fingerprint| Claim { message_id: wish.message_id, fingerprint, ..claim(LONG) };
+    let first = own(fixture.claims(), &key, wish).await;
+    let claimed = store.claim(&key, redelivery(1)).await.expect("the store answers");
+    assert!(matches!(claimed, Claimed::Busy { .. }), "{claimed:?}");
+    fixture.claims().release(&key, first.holder, std::time::Duration::ZERO).await.expect("the store answers");
+    let second = own(&*store, &key, redelivery(2)).await;
+    assert_eq!(second.attempt, 2);
+    assert!(store.complete(&key, second.holder, replied("ok"), RETENTION).await.expect("the store answers"));
+    assert_eq!(
+        store.claim(&key, redelivery(3)).await.expect("the store answers"),
+        Claimed::Done(replied("ok"))
+    );
+}
+
 pub async fn a_completed_key_answers_its_reply_or_its_refusal(fixture: &Fixture) {
     for rejected in [false, true] {
         let key = fixture.key(if rejected { "rejected" } else { "replied" });

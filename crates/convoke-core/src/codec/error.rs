@@ -108,6 +108,15 @@ impl CodecError {
         Self::caused_by(CodecErrorKind::Encode, "value cannot be encoded", source)
     }
 
+    #[cold]
+    pub(super) fn unreadable(source: Self) -> Self {
+        Self::caused_by(
+            CodecErrorKind::Encode,
+            "value cannot be encoded so that its own type can decode it",
+            source,
+        )
+    }
+
     fn new(kind: CodecErrorKind, message: String) -> Self {
         Self { kind, message, source: None }
     }

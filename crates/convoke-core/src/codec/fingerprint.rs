@@ -2,7 +2,7 @@
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128, xxh3_128_with_seed};
 
-use super::msgpack::{ChildCount, head};
+use super::msgpack::{ChildCount, EMPTY_ARRAY, head};
 
 /// Room for the canonical form of most payloads, which is the head of a map and a sum.
 const WRITTEN_BYTES_HINT: usize = 64;
@@ -10,7 +10,7 @@ const WRITTEN_BYTES_HINT: usize = 64;
 /// Hashes the content of a MessagePack payload under a message's wire name.
 ///
 /// The order of a map's entries does not matter, so a `HashMap` that is encoded twice has one fingerprint. All else
-/// does, the order of an array included: keep a `HashSet` out of messages whose payloads are compared. A payload
+/// does, the order of an array included: a command's hash sets are sorted when it is encoded. A payload
 /// that is not one complete MessagePack value is hashed byte by byte.
 ///
 /// One pass without recursion, which takes at most a few times the payload's size. The hash finds mistakes; it does
@@ -32,6 +32,11 @@ pub(crate) fn field_fingerprints(name: &str, msgpack: &[u8]) -> Vec<u128> {
     fields.push(fingerprint(name, &[]));
     fields.sort_unstable();
     fields
+}
+
+/// The entry that [`field_fingerprints`] returns for a unit struct, which stands for no field.
+pub(crate) fn unit_fingerprint() -> u128 {
+    fingerprint("", &[EMPTY_ARRAY])
 }
 
 /// `None`: the payload is no complete map.

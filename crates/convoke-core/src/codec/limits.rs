@@ -31,6 +31,10 @@ impl Limits {
     /// Decoding recurses, and this deep it is safe on a worker's stack of 2 MiB. JSON parsing ends here too.
     pub const DEPTH_CEILING: usize = 127;
 
+    /// For payloads that this process has just encoded.
+    pub(super) const NONE: Self =
+        Self { payload_bytes_max: usize::MAX, depth_max: usize::MAX, items_max: usize::MAX };
+
     /// Sets [`payload_bytes_max`](Self::payload_bytes_max).
     #[must_use]
     pub const fn payload_bytes_max(mut self, bytes: usize) -> Self {

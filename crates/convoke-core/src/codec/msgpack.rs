@@ -2,6 +2,11 @@
 
 use super::{CodecError, Limits};
 
+pub(super) const NIL: u8 = 0xc0;
+pub(super) const EMPTY_MAP: u8 = 0x80;
+/// Also the encoding of a unit struct.
+pub(super) const EMPTY_ARRAY: u8 = 0x90;
+
 /// The beginning of one value.
 pub(super) struct ValueHead {
     /// The place at which the next value begins: behind this one, or its first child.

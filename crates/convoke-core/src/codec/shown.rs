@@ -6,7 +6,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::Serialize;
 use serde_json::Value;
 
-use readable::ReadableValue;
+pub(super) use readable::ReadableValue;
 
 use crate::{Codec, Limits, Payload};
 

@@ -11,10 +11,9 @@ use super::{
     retry::{OwnedClaim, RunsEnded},
 };
 use crate::{
-    Claim, ClaimHolder, ClaimKey, Claimed, Codec, CompletionRecord, StoredOutcome, Subscription,
+    Claim, ClaimHolder, ClaimKey, Claimed, CompletionRecord, StoredOutcome, Subscription,
     context::{FirstRun, WAITED_RETENTION},
-    dispatch::{HeldClaim, stored_outcome, under_lease},
-    fingerprint,
+    dispatch::{HeldClaim, under_lease},
     outbox::{CONFLICTS_MAX, CommitError, UnitOfWork},
     shared::AWAY_PAUSE,
     staging::StagedMessages,
@@ -52,12 +51,16 @@ impl ConsumerHandlers {
         if let Err(invalid) = work.body.validate() {
             return self.dead_letter(arrived, work.title(), vec![invalid.to_string()], 0).await;
         }
-        let print = match work.body.encode(Codec::MessagePack) {
-            // A new version of the message may have other fields than when the command began to wait.
-            Ok(bytes) => FirstRun::of(&arrived.incoming.envelope)
-                .map_or_else(|| fingerprint(name, &bytes), |first| first.fingerprint),
-            Err(error) => return self.dead_letter(arrived, work.title(), vec![error.to_string()], 0).await,
-        };
+        let print =
+            match work.endpoint().fingerprint(&*work.body, &arrived.incoming, &self.node.config.limits) {
+                // A new version of the message may have other fields than when the command began to wait.
+                Ok(print) => {
+                    FirstRun::of(&arrived.incoming.envelope).map_or(print, |first| first.fingerprint)
+                }
+                Err(error) => {
+                    return self.dead_letter(arrived, work.title(), vec![error.to_string()], 0).await;
+                }
+            };
         let key = self.node.claim_key(name, &arrived.incoming.envelope);
         self.handle_claimed(key, print, work).await
     }
@@ -65,7 +68,7 @@ impl ConsumerHandlers {
     pub(super) async fn handle_claimed(
         &self,
         key: ClaimKey,
-        fingerprint: u128,
+        mut fingerprint: u128,
         work: &HandlerWork,
     ) -> WorkDone {
         let (node, claims) = (&self.node, &self.node.stores.idempotency);
@@ -73,6 +76,12 @@ impl ConsumerHandlers {
         let (handler, arrived) = (work.title(), &work.arrived);
         let envelope = &arrived.incoming.envelope;
         let message_id = FirstRun::of(envelope).map_or_else(|| envelope.id(), |first| first.id);
+        let mut others = work.endpoint().other_fingerprints(
+            fingerprint,
+            &*work.body,
+            &arrived.incoming,
+            &node.config.limits,
+        );
         let mut conflicts = 0;
         while !node.is_stopping() {
             let claim = Claim { owner: Uuid::now_v7(), message_id, fingerprint, lease };
@@ -83,9 +92,10 @@ impl ConsumerHandlers {
                     return WorkDone::Handled;
                 }
                 Ok(Claimed::Busy { remaining }) => claims.changed(&key, remaining.min(AWAY_PAUSE)).await,
-                Ok(Claimed::Mismatch) => {
-                    return self.dead_letter(arrived, handler, vec![KEY_REUSED.to_owned()], 0).await;
-                }
+                Ok(Claimed::Mismatch) => match others.next() {
+                    Some(other) => fingerprint = other,
+                    None => return self.dead_letter(arrived, handler, vec![KEY_REUSED.to_owned()], 0).await,
+                },
                 Ok(Claimed::Owned { fence, attempt, .. }) if self.ends_its_nodes(attempt, arrived) => {
                     let error = format!(
                         "it was begun {attempt} times and never ended: each node that took it ended or hung"
@@ -152,7 +162,7 @@ impl ConsumerHandlers {
                     None => WorkDone::Handled,
                 };
                 // An answer that cannot be stored has nobody waiting for it.
-                (stored_outcome(answer).unwrap_or(nothing), done)
+                (work.endpoint().stored_outcome(answer).unwrap_or(nothing), done)
             }
             _ => (nothing, self.conclude(ended, work).await),
         };
@@ -161,7 +171,7 @@ impl ConsumerHandlers {
                 if !staging.is_empty() {
                     work.endpoint().note_staged();
                 }
-                let mut retention = arrived.retention(&self.node.config);
+                let mut retention = self.claim_retention(arrived);
                 let comes_again = FirstRun::of(&arrived.incoming.envelope).is_some();
                 if comes_again || steps.as_ref().is_some_and(|steps| steps.has_waited) {
                     // Another message that was to wake it may still come.
@@ -185,6 +195,18 @@ impl ConsumerHandlers {
                 Ok(done)
             }
         }
+    }
+
+    /// How long a message is remembered as handled. A group's event can be delivered again for as long as the stream keeps it.
+    fn claim_retention(&self, arrived: &ArrivedMessage) -> Duration {
+        let in_stream = match self.subscription {
+            // A store in the process would lose the records at the restart that they are for.
+            Subscription::Group(_) if self.node.stores.idempotency.is_shared() => {
+                self.node.transport.event_retention()
+            }
+            _ => None,
+        };
+        arrived.retention(&self.node.config).max(in_stream.unwrap_or_default())
     }
 
     /// Records that the message was handled, with what was staged, also while the node stops: the handler has run.

@@ -13,8 +13,10 @@ use uuid::Uuid;
 
 use super::Context;
 use crate::{
-    BoxError, BoxFuture, Codec, Command, Fault, MessageKind, SendError, StoreErrorKind, backend::sync::Mutex,
-    codec::field_fingerprints, wiring::Idempotent,
+    BoxError, BoxFuture, Codec, Command, Fault, MessageKind, SendError, StoreErrorKind,
+    backend::sync::Mutex,
+    codec::{canonical, field_fingerprints, unit_fingerprint},
+    wiring::Idempotent,
 };
 
 /// The largest answer of one step.
@@ -58,8 +60,10 @@ pub(super) struct StepContent(Vec<u128>);
 impl StepContent {
     /// Returns `true` if they are equal, but for fields that one version of the command has and the other one has not.
     fn agrees_with(&self, other: &Self) -> bool {
-        let (fewer, more) = if self.0.len() < other.0.len() { (self, other) } else { (other, self) };
-        fewer.0.iter().all(|field| more.0.contains(field))
+        let unit = unit_fingerprint();
+        let is_within =
+            |fewer: &Self, more: &Self| fewer.0.iter().all(|field| *field == unit || more.0.contains(field));
+        is_within(self, other) || is_within(other, self)
     }
 }
 
@@ -128,7 +132,7 @@ impl<C: Command> Step<'_, C> {
 
     async fn run(self) -> Result<Result<C::Reply, C::Error>, Fault> {
         let Self { cx, command, name, timeout } = self;
-        let content = Codec::MessagePack.encode(&command).map_err(Fault::new)?;
+        let content = canonical(&command).map_err(Fault::new)?;
         let content = StepContent(field_fingerprints(C::NAME, &content));
         if let Some(answer) = cx.stored_answer(&name, &content).await? {
             cx.steps().answered(&name)?;
@@ -289,7 +293,7 @@ impl Context {
     }
 
     /// Stores the answer of a step.
-    pub(super) async fn finish_step<T: Serialize>(
+    pub(super) async fn finish_step<T: Serialize + DeserializeOwned>(
         &self,
         name: &str,
         command: StepContent,
@@ -298,7 +302,9 @@ impl Context {
         if !self.may_run_again() {
             return Ok(());
         }
-        let answer = Codec::MessagePack.encode(answer).map_err(Fault::new)?;
+        // The step has had its effect, so even an answer that a later run cannot decode is stored.
+        let answer =
+            Codec::MessagePack.encode_verified(answer).or_else(|_| canonical(answer)).map_err(Fault::new)?;
         if answer.len() > ANSWER_BYTES_MAX {
             return Err(Fault::poison(format!(
                 "the answer of step `{name}` is larger than 64 KiB: keep it in a store, and return its key"

@@ -7,12 +7,11 @@ use uuid::Uuid;
 
 use super::serve::{EndpointServer, SharedEndpoint, answered};
 use crate::{
-    Answer, Claim, ClaimHolder, ClaimKey, Claimed, Codec, CompletionRecord, Context, Delivered,
-    DeliveryError, Envelope, Fence, IdempotencyStore, MessageBody, OnStoreError, Payload, Response,
-    StoreError, StoredOutcome,
+    Answer, Claim, ClaimHolder, ClaimKey, Claimed, CompletionRecord, Context, Delivered, DeliveryError,
+    Envelope, Fence, IdempotencyStore, Incoming, MessageBody, OnStoreError, Payload, Response, StoreError,
+    StoredOutcome,
     context::OutcomeRecord,
     dispatch::HandlerEndpoint,
-    fingerprint,
     metrics::Repeat,
     node::NodeInner,
     outbox::{CONFLICTS_MAX, CommitError, RecordedUnit, UnitOfWork},
@@ -47,6 +46,8 @@ enum ClaimTurn {
         attempt: u32,
     },
     Replay(StoredOutcome),
+    /// The key is recorded with another fingerprint.
+    Mismatch,
     /// The store is away, and the handler said to go on.
     Unclaimed,
 }
@@ -55,12 +56,12 @@ impl EndpointServer {
     pub(super) async fn serve_once(
         &self,
         body: Arc<dyn MessageBody>,
-        envelope: Envelope,
+        incoming: &Incoming,
         deadline: Instant,
         fence: Option<Fence>,
     ) -> Result<Response, DeliveryError> {
         let mut ran = false;
-        let ended = self.serve_under_claim(body, envelope, deadline, fence, &mut ran).await;
+        let ended = self.serve_under_claim(body, incoming, deadline, fence, &mut ran).await;
         ended.map_err(|failed| if ran { failed.after_a_run() } else { failed })
     }
 
@@ -69,16 +70,18 @@ impl EndpointServer {
     async fn serve_under_claim(
         &self,
         body: Arc<dyn MessageBody>,
-        envelope: Envelope,
+        incoming: &Incoming,
         deadline: Instant,
         fence: Option<Fence>,
         ran: &mut bool,
     ) -> Result<Response, DeliveryError> {
         let SharedEndpoint { node, endpoint } = &**self;
-        let key = node.claim_key(endpoint.info.name, &envelope);
-        let encoded =
-            body.encode(Codec::MessagePack).map_err(|e| DeliveryError::Undecodable(e.to_string()))?;
-        let fingerprint = fingerprint(endpoint.info.name, &encoded);
+        let (envelope, limits) = (&incoming.envelope, &node.config.limits);
+        let key = node.claim_key(endpoint.info.name, envelope);
+        let mut fingerprint = endpoint
+            .fingerprint(&*body, incoming, limits)
+            .map_err(|error| DeliveryError::Undecodable(error.to_string()))?;
+        let mut others = endpoint.other_fingerprints(fingerprint, &*body, incoming, limits);
         let mut conflicts = 0;
         loop {
             let claim = Claim {
@@ -94,6 +97,10 @@ impl EndpointServer {
                     }
                     return Ok(endpoint.replay(outcome));
                 }
+                ClaimTurn::Mismatch => {
+                    fingerprint = others.next().ok_or(DeliveryError::KeyReused)?;
+                    continue;
+                }
                 ClaimTurn::Run { held, message_id, attempt } => (Some(held), message_id, attempt),
                 ClaimTurn::Unclaimed => (None, envelope.id(), 1),
             };
@@ -102,7 +109,7 @@ impl EndpointServer {
             cx.set_attempts_before(attempt.saturating_sub(1));
             cx.set_leading(fence);
             let Some(held) = held else {
-                return answered(self.run(body, Arc::new(cx)).await, false);
+                return answered(self.run(body.clone(), Arc::new(cx)).await, false);
             };
             let holder = held.holder;
             cx.set_claim(holder.fence, message_id);
@@ -154,7 +161,7 @@ impl HandlerEndpoint {
                     return Ok(ClaimTurn::Run { held: HeldClaim { holder, since }, message_id, attempt });
                 }
                 Ok(Claimed::Done(outcome)) => return Ok(ClaimTurn::Replay(outcome)),
-                Ok(Claimed::Mismatch) => return Err(DeliveryError::KeyReused),
+                Ok(Claimed::Mismatch) => return Ok(ClaimTurn::Mismatch),
                 Ok(Claimed::Busy { remaining }) => {
                     let left = answer_by.saturating_duration_since(Instant::now());
                     if left.is_zero() {
@@ -232,7 +239,8 @@ impl HandlerEndpoint {
         holder: ClaimHolder,
         (delivered, cx): (Delivered, &Context),
     ) -> Option<Result<Response, DeliveryError>> {
-        let (answer, outcome) = match delivered.and_then(|answer| Ok((stored_outcome(&answer)?, answer))) {
+        let (answer, outcome) = match delivered.and_then(|answer| Ok((self.stored_outcome(&answer)?, answer)))
+        {
             Ok((outcome, answer)) => (answer, outcome),
             Err(failed) => return Some(give_back(node, key, holder, failed).await),
         };
@@ -285,16 +293,19 @@ async fn give_back(
     Err(failed)
 }
 
-/// An answer as it is stored.
-pub(crate) fn stored_outcome(answer: &Answer) -> Result<StoredOutcome, DeliveryError> {
-    let bytes = answer.body.encode(StoredOutcome::CODEC).map_err(DeliveryError::fault)?;
-    if bytes.len() > StoredOutcome::BYTES_MAX {
-        return Err(DeliveryError::fault("the answer is larger than a stored outcome may be (256 KiB)"));
-    }
-    Ok(StoredOutcome { rejected: answer.is_rejected(), answer: bytes })
-}
-
 impl HandlerEndpoint {
+    /// An answer as it is stored.
+    pub(crate) fn stored_outcome(&self, answer: &Answer) -> Result<StoredOutcome, DeliveryError> {
+        let bytes = match self.read.encode_answer(&*answer.body, StoredOutcome::CODEC) {
+            Some(bytes) => bytes,
+            None => answer.body.encode(StoredOutcome::CODEC).map_err(DeliveryError::fault)?,
+        };
+        if bytes.len() > StoredOutcome::BYTES_MAX {
+            return Err(DeliveryError::fault("the answer is larger than a stored outcome may be (256 KiB)"));
+        }
+        Ok(StoredOutcome { rejected: answer.is_rejected(), answer: bytes })
+    }
+
     /// A stored outcome as an answer.
     fn replay(&self, outcome: StoredOutcome) -> Response {
         let rejected = outcome.rejected;

@@ -6,7 +6,7 @@ use tracing::debug;
 
 use super::serve::{EndpointServer, SharedEndpoint};
 use crate::{
-    BoxFuture, Context, DeliveryError, Fence, Incoming, Leader, LeaderInfo, Leadership, MessageBody,
+    BoxFuture, Codec, Context, DeliveryError, Fence, Incoming, Leader, LeaderInfo, Leadership, MessageBody,
     NotLeader, Outgoing, PARTITION_UNKEYED, Response, TransportError, TransportErrorKind,
     dispatch::HandlerEndpoint, leading::NodeLeadership,
 };
@@ -40,7 +40,7 @@ impl EndpointServer {
                 let asked = LeaderRequest { body, incoming, deadline, forwarded: true };
                 self.serve_led(asked).await
             };
-            served.await.unwrap_or_else(Response::Failed)
+            self.endpoint.encoded(served.await.unwrap_or_else(Response::Failed), Codec::default())
         })
     }
 
@@ -120,7 +120,7 @@ impl EndpointServer {
         let SharedEndpoint { node, endpoint } = &**self;
         endpoint.admit_run(node)?;
         if endpoint.info.idempotent {
-            return self.serve_once(body, incoming.envelope, deadline, fence).await;
+            return self.serve_once(body, &incoming, deadline, fence).await;
         }
         let deadline = deadline.min(Instant::now() + endpoint.timeout);
         let mut cx = Context::new(self.clone(), incoming.envelope, deadline);

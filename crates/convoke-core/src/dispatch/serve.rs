@@ -4,7 +4,8 @@ use futures_util::FutureExt;
 use tokio::time::Instant;
 
 use crate::{
-    BoxFuture, Context, Delivered, Delivery, DeliveryError, Incoming, MessageBody, Payload, Response, Serve,
+    BoxFuture, Codec, Context, Delivered, Delivery, DeliveryError, Incoming, MessageBody, Payload, Response,
+    Serve,
     dispatch::{HandlerEndpoint, leader_only::LeaderRequest},
     metrics::NotAdmitted,
     node::NodeInner,
@@ -33,7 +34,15 @@ impl Deref for EndpointServer {
 impl Serve for EndpointServer {
     fn serve(&self, incoming: Incoming) -> BoxFuture<'static, Response> {
         // Nothing around it: each layer of futures would hold what arrived once more.
-        Box::pin(self.clone().handle(incoming).map(failed_or_not))
+        let Payload::Bytes { codec, .. } = incoming.payload else {
+            return Box::pin(self.clone().handle(incoming).map(failed_or_not));
+        };
+        let server = self.clone();
+        Box::pin(
+            self.clone()
+                .handle(incoming)
+                .map(move |served| server.endpoint.encoded(failed_or_not(served), codec)),
+        )
     }
 }
 
@@ -60,7 +69,7 @@ impl EndpointServer {
         endpoint.admit_run(node).map_err(|refused| endpoint.count_not_admitted(refused))?;
         if endpoint.info.idempotent {
             // a box of its own: it is large, and most requests are not idempotent
-            return Box::pin(self.serve_once(body, incoming.envelope, deadline, None)).await;
+            return Box::pin(self.serve_once(body, &incoming, deadline, None)).await;
         }
         let deadline = deadline.min(now + endpoint.timeout);
         let cx = Context::new(self.clone(), incoming.envelope, deadline);
@@ -95,6 +104,17 @@ impl EndpointServer {
 }
 
 impl HandlerEndpoint {
+    /// Encodes the answer to an encoded request here, where its type is known. What fails is left for the transport to report.
+    pub(super) fn encoded(&self, mut response: Response, codec: Codec) -> Response {
+        if let Response::Replied { payload, .. } | Response::Rejected { payload, .. } = &mut response
+            && let Payload::Answer(answer) = payload
+            && let Some(bytes) = self.read.encode_answer(&**answer, codec)
+        {
+            *payload = Payload::Bytes { codec, bytes };
+        }
+        response
+    }
+
     fn count_stale(&self) {
         if let Some(metrics) = &self.metrics {
             metrics.refused(NotAdmitted::Stale);

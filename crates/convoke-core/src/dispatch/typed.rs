@@ -1,4 +1,4 @@
-use std::{marker::PhantomData, pin::pin, sync::Arc, time::Duration};
+use std::{any::Any, marker::PhantomData, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
@@ -8,6 +8,7 @@ use crate::{
     Answer, AnswerBody, BoxFuture, Codec, CodecError, Context, Delivered, Delivery, DeliveryError, Envelope,
     Failure, Handler, Limits, Message, MessageBody, Payload, Response, SendError, StoredOutcome,
     behavior::RunHandler,
+    codec::{command_fingerprint, equivalent_fingerprints},
     context::RunDeadline,
     dispatch::{EndpointServer, ReadMessage, run_once, serve::answered},
     payload::{take, take_answer},
@@ -34,10 +35,36 @@ impl<M, S, H> Clone for TypedEndpoint<M, S, H> {
 impl<M: Message, S: 'static, H: Handler<M, S>> ReadMessage for TypedEndpoint<M, S, H> {
     fn read(&self, payload: &Payload, limits: &Limits) -> Result<Arc<dyn MessageBody>, CodecError> {
         let (codec, bytes) = match payload {
-            Payload::Message(body) if (&**body as &dyn std::any::Any).is::<M>() => return Ok(body.clone()),
+            Payload::Message(body) if (&**body as &dyn Any).is::<M>() => return Ok(body.clone()),
             other => other.encoded(Codec::default())?,
         };
         Ok(Arc::new(codec.decode::<M>(&bytes, limits)?))
+    }
+
+    fn fingerprint(
+        &self,
+        body: &dyn MessageBody,
+        payload: &Payload,
+        limits: &Limits,
+    ) -> Result<u128, CodecError> {
+        command_fingerprint(own_message::<M>(body), payload, limits)
+    }
+
+    fn equivalent_fingerprints(
+        &self,
+        body: &dyn MessageBody,
+        payload: &Payload,
+        limits: &Limits,
+    ) -> Vec<u128> {
+        equivalent_fingerprints(own_message::<M>(body), payload, limits)
+    }
+
+    fn encode_answer(&self, answer: &dyn AnswerBody, codec: Codec) -> Option<Bytes> {
+        let answer: &dyn Any = answer;
+        match answer.downcast_ref::<M::Reply>() {
+            Some(reply) => codec.encode_verified(reply).ok(),
+            None => codec.encode_verified(answer.downcast_ref::<M::Error>()?).ok(),
+        }
     }
 
     fn stored(&self, outcome: StoredOutcome) -> Arc<dyn AnswerBody> {
@@ -47,6 +74,10 @@ impl<M: Message, S: 'static, H: Handler<M, S>> ReadMessage for TypedEndpoint<M, 
             Arc::new(StoredAnswer::<M::Reply>(outcome.answer, PhantomData))
         }
     }
+}
+
+fn own_message<M: Message>(body: &dyn MessageBody) -> &M {
+    (body as &dyn Any).downcast_ref().expect("the endpoint has read this message")
 }
 
 /// A stored reply or refusal. Who asks in MessagePack gets it as it lies there.

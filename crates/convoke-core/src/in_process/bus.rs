@@ -18,13 +18,15 @@ use uuid::Uuid;
 
 use super::{
     dead_letters::BusDeadLetters,
+    jobs::BusJobs,
     log::BusLog,
     member::{BusMembership, PendingItem, PendingWork},
     partitions::GroupPartitions,
+    versions::GroupVersions,
     watch::Faults,
 };
 use crate::{
-    Codec, LeaveReport, NodeIdentity, Outgoing, Payload, Receipt, Serve, TransportErrorKind,
+    Codec, LeaveReport, NodeIdentity, Outgoing, Payload, Receipt, Serve, TransportError, TransportErrorKind,
     backend::sync::Mutex, dispatch::EndpointServer, names::ByName, report::NodeInspector,
     sharded::ShardedCopies,
 };
@@ -46,7 +48,7 @@ pub(super) struct BusHub {
     /// The members that answer for a node by its id.
     by_node: Mutex<HashMap<String, GroupMember>>,
     pub(super) events: BusLog,
-    pub(super) jobs: BusLog,
+    pub(super) jobs: BusJobs,
     scheduled: Mutex<HashMap<Uuid, AbortHandle>>,
     /// The cursors of durable consumers, kept while their node is away.
     pub(super) cursors: Mutex<HashMap<String, DurableCursor>>,
@@ -111,6 +113,7 @@ pub(super) struct DurableCursor {
     pub(super) readers: BTreeSet<u64>,
     /// Of a group: its events that have a key.
     pub(super) partitions: GroupPartitions,
+    pub(super) versions: GroupVersions,
 }
 
 impl DurableCursor {
@@ -119,18 +122,28 @@ impl DurableCursor {
         (last + 1).saturating_sub(self.next.max(1)) + (self.again.len() + self.partitions.waiting()) as u64
     }
 
+    /// Leaves a group's event for whichever member may take it.
+    pub(super) fn queue(&mut self, sequence: u64, partition: u8) {
+        if partition == crate::PARTITION_UNKEYED {
+            self.again.insert(sequence, u64::MAX); // no reader has tried it
+        } else {
+            self.partitions.wait(partition, sequence);
+        }
+    }
+
     /// The first event that comes again for this reader: not what it did not settle itself, while others are there.
-    pub(super) fn again_for(&mut self, reader: u64) -> Option<u64> {
-        let alone = self.readers.len() == 1;
-        let (&sequence, _) = self.again.iter().find(|(_, by)| alone || **by != reader)?;
+    pub(super) fn again_for(&mut self, reader: u64, events: &BusLog) -> Option<u64> {
+        let (&sequence, _) = self.again.iter().find(|(sequence, by)| {
+            let able = self.versions.able(&self.readers, events, **sequence);
+            able.contains(&reader) && (able.len() == 1 || **by != reader)
+        })?;
         self.again.remove(&sequence);
         Some(sequence)
     }
 }
 
-/// The progress of a reader, and in which log.
+/// The progress of a reader of events.
 pub(super) struct ReaderProgress {
-    jobs: bool,
     looked: AtomicU64,
 }
 
@@ -140,23 +153,18 @@ impl ReaderProgress {
     }
 
     fn is_behind(&self, bus: &BusHub) -> bool {
-        self.looked.load(Ordering::SeqCst) < bus.log(self.jobs).last()
+        self.looked.load(Ordering::SeqCst) < bus.events.last()
     }
 }
 
 impl BusHub {
     /// A new reader, known until its progress is dropped.
-    pub(super) fn reader(&self, jobs: bool) -> Arc<ReaderProgress> {
-        let progress = Arc::new(ReaderProgress { jobs, looked: AtomicU64::new(0) });
+    pub(super) fn reader(&self) -> Arc<ReaderProgress> {
+        let progress = Arc::new(ReaderProgress { looked: AtomicU64::new(0) });
         let mut readers = self.readers.lock();
         readers.retain(|reader| reader.strong_count() > 0);
         readers.push(Arc::downgrade(&progress));
         progress
-    }
-
-    /// The jobs, or the events.
-    pub(super) fn log(&self, jobs: bool) -> &BusLog {
-        if jobs { &self.jobs } else { &self.events }
     }
 
     /// Tells one reader from another.
@@ -170,7 +178,7 @@ impl BusHub {
         if self.cursors.lock().values().any(|cursor| !cursor.readers.is_empty() && waits(cursor)) {
             return true;
         }
-        if self.letters.is_behind() {
+        if self.letters.is_behind() || self.jobs.is_behind() {
             return true;
         }
         let readers = self.readers.lock();
@@ -183,13 +191,12 @@ impl BusHub {
         let members = nodes.values().filter(|membership| membership.identity.service == service);
         let in_hand: usize = members.map(|membership| membership.in_hand.count()).sum();
         drop(nodes);
-        let (events, jobs) = (self.events.last(), self.jobs.last());
+        let (events, jobs) = (self.events.last(), self.jobs.waiting_for(service));
         let cursors = self.cursors.lock();
         let own = cursors.iter().filter_map(|(name, cursor)| {
-            let of = name.strip_prefix(service)?.strip_prefix("__")?;
-            Some(cursor.waiting(if of == "jobs" { jobs } else { events }))
+            name.strip_prefix(service)?.starts_with("__").then(|| cursor.waiting(events))
         });
-        own.sum::<u64>() + in_hand as u64
+        own.sum::<u64>() + (jobs + in_hand) as u64
     }
 
     pub(super) fn encodes(&self) -> bool {
@@ -265,16 +272,16 @@ impl BusHub {
         members.get(index).map(take)
     }
 
-    pub(super) fn publish(&self, message: Outgoing) -> Result<Receipt, TransportErrorKind> {
+    pub(super) fn publish(&self, message: Outgoing) -> Result<Receipt, TransportError> {
         let receipt = self.events.push(self.as_stored(message)?);
         self.stored.notify_waiters();
         Ok(receipt)
     }
 
     /// Stores a job; refused when there are too many, for nothing pushes them out.
-    pub(super) fn enqueue(&self, message: Outgoing) -> Result<Receipt, TransportErrorKind> {
+    pub(super) fn enqueue(&self, message: Outgoing) -> Result<Receipt, TransportError> {
         let message = self.as_stored(message)?;
-        let receipt = self.jobs.push_if_room(message).ok_or(TransportErrorKind::Unavailable)?;
+        let receipt = self.jobs.push(message).ok_or(TransportErrorKind::Unavailable)?;
         self.stored.notify_waiters();
         Ok(receipt)
     }
@@ -284,14 +291,14 @@ impl BusHub {
         self: &Arc<Self>,
         message: Outgoing,
         after: Duration,
-    ) -> Result<Receipt, TransportErrorKind> {
+    ) -> Result<Receipt, TransportError> {
         let id = message.envelope.id();
         let mut scheduled = self.scheduled.lock();
         if scheduled.contains_key(&id) {
             return Ok(Receipt { sequence: 0, duplicate: true });
         }
         if scheduled.len() >= SCHEDULED_MAX {
-            return Err(TransportErrorKind::Unavailable);
+            return Err(TransportErrorKind::Unavailable.into());
         }
         let message = self.as_stored(message)?;
         let bus = self.clone();
@@ -317,12 +324,11 @@ impl BusHub {
     }
 
     /// The message as the bus keeps it.
-    fn as_stored(&self, mut message: Outgoing) -> Result<Outgoing, TransportErrorKind> {
+    fn as_stored(&self, mut message: Outgoing) -> Result<Outgoing, TransportError> {
         if self.encodes() {
-            let (codec, bytes) =
-                message.payload.encoded(Codec::default()).map_err(|_| TransportErrorKind::TooLarge)?;
+            let (codec, bytes) = message.payload.encoded(Codec::default()).map_err(super::unencodable)?;
             if bytes.len() > MESSAGE_BYTES_MAX {
-                return Err(TransportErrorKind::TooLarge);
+                return Err(TransportErrorKind::TooLarge.into());
             }
             message.payload = Payload::Bytes { codec, bytes };
         }

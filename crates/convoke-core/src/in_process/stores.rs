@@ -87,7 +87,7 @@ impl StoresState {
         let Claim { owner, message_id, fingerprint, lease } = claim;
         let (lease_until, fence) = (now + lease, self.fence + 1);
         let known = self.records.update(key, |record| {
-            if record.fingerprint != fingerprint {
+            if record.fingerprint != fingerprint && record.message_id != message_id {
                 return Claimed::Mismatch;
             }
             if let Some(done) = &record.done {

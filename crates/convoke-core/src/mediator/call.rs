@@ -1,6 +1,7 @@
 //! A request on its way: which node, how often, how long.
 use std::{
     future::poll_fn,
+    mem,
     pin::Pin,
     task::{Context, Poll},
     time::Duration,
@@ -11,6 +12,7 @@ use opentelemetry::context::FutureExt as _;
 use tokio::time::{Instant, timeout_at};
 use tracing::{Instrument as _, debug};
 
+use super::attempts::{any_ran, response, until_retry};
 use crate::{
     BoxFuture, DeliveryError, Envelope, Executed, Incoming, Invalid, Mediator, Message, Outgoing, Response,
     SendError, Serve,
@@ -28,6 +30,8 @@ pub(crate) use crate::dispatch::Sent;
 const REPEAT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(30), Duration::from_millis(500));
 /// The most repeats after `NoHandler` or `Overloaded`, unless an earlier attempt may have run.
 const REPEATS_MAX: u32 = 3;
+
+const VIEW_SENDS: &str = "a view may not send: it is replayed at every start";
 
 /// A command or a query on its way; await it.
 #[must_use = "nothing is sent until it is awaited"]
@@ -47,7 +51,7 @@ pub struct Call<'a, M> {
 pub struct Replied<T> {
     /// The reply or the refusal.
     pub value: T,
-    /// True if an earlier run under the same key made the reply.
+    /// True if the reply was stored by an earlier run under the same key. A call's own retry of a slow command is not a replay.
     pub replayed: bool,
 }
 
@@ -105,13 +109,13 @@ impl<'a, M: Message> Call<'a, M> {
         if let Some((direct, asked)) = self.local_call() {
             return StartedCall::Local(direct(asked, self.message));
         }
-        StartedCall::Remote(Box::pin(self.send().map(|(sent, _replayed)| sent)))
+        StartedCall::Remote(Box::pin(self.send(false).map(|(sent, _replayed)| sent)))
     }
 
     async fn run(self) -> (Sent<M>, bool) {
         match self.local_call() {
             Some((direct, asked)) => (uncancelled(direct(asked, self.message)).await, false),
-            None => self.send().await,
+            None => self.send(true).await,
         }
     }
 
@@ -134,18 +138,15 @@ impl<'a, M: Message> Call<'a, M> {
         Some((direct, LocalCall { server, envelope, limit, outer }))
     }
 
-    /// Through the transport, with repeats.
-    async fn send(self) -> (Sent<M>, bool) {
+    /// Through the transport, with repeats. `detailed`: the caller wants to know whether the reply is a replay.
+    async fn send(self, detailed: bool) -> (Sent<M>, bool) {
         let Self { mediator, message, timeout, key, headers, local } = self;
         if mediator.is_view() {
-            return (
-                Err(DeliveryError::fault("a view may not send: it is replayed at every start").into()),
-                false,
-            );
+            return (Err(DeliveryError::fault(VIEW_SENDS).into()), false);
         }
         let mut now = Instant::now();
         let deadline = mediator.deadline(now, timeout);
-        let node = &mediator.node;
+        let (node, has_key) = (&mediator.node, key.is_some());
         let observed = ObservedCall::begin(node, M::NAME, now);
         let mut message = match outgoing(mediator, message, &headers, key) {
             Ok(message) => message,
@@ -156,7 +157,7 @@ impl<'a, M: Message> Call<'a, M> {
         }
         let mut own = if local { node.own_server(M::NAME) } else { None };
         node.budget.deposit();
-        let (mut repeats, mut backoff) = (0, REPEAT_BACKOFF);
+        let (mut repeats, mut backoff, mut unanswered) = (0, REPEAT_BACKOFF, Vec::new());
         let mut unknown = None; // how an attempt ended that may have run
         loop {
             let mut message = message.clone();
@@ -168,17 +169,27 @@ impl<'a, M: Message> Call<'a, M> {
                     .await
                     .unwrap_or(Response::Failed(DeliveryError::TimedOut)),
                 // The handling node may have died with the request, and an idempotent command may be sent again.
-                None if M::IDEMPOTENT && node.config.attempt_timeout < left => tokio::select! {
-                    biased;
-                    answered = ask(mediator, message, deadline) => answered,
-                    () = node.budget.wait_for_repeat(node.config.attempt_timeout) => {
+                None if M::IDEMPOTENT && node.config.attempt_timeout < left => {
+                    let attempt = node.transport.request(message, deadline);
+                    until_retry(node, attempt).await.unwrap_or_else(|attempt| {
                         repeat_withdrawn = true;
+                        unanswered.extend(detailed.then_some(attempt));
                         Response::Failed(DeliveryError::TimedOut)
-                    }
-                },
-                None => ask(mediator, message, deadline).await,
+                    })
+                }
+                None => response(node.transport.request(message, deadline).await),
             };
-            let (outcome, replayed) = outcome::<M>(answered, &node.config.limits);
+            let reached_nobody =
+                own.is_none() && matches!(answered, Response::Failed(DeliveryError::NoHandler));
+            if reached_nobody && let Some(server) = mediator.draining_server(M::NAME) {
+                (own, now) = (Some(server), Instant::now());
+                continue;
+            }
+            let (outcome, mut replayed) = outcome::<M>(answered, &node.config.limits);
+            if replayed && detailed && unknown.is_some() {
+                // Without a key, only this call can have run the command.
+                replayed = has_key && !Box::pin(any_ran(mem::take(&mut unanswered), deadline)).await;
+            }
             let Err(error) = &outcome else { return observed.end((outcome, replayed)) };
             now = Instant::now() + backoff.next_pause();
             let may_repeat = may_repeat::<M>(error, unknown.is_some(), repeats);
@@ -306,15 +317,6 @@ fn outgoing<M: Message>(
     envelope.set_key(key)?;
     envelope.id(); // made now, so that repeats carry the same
     Outgoing::of(message, envelope)
-}
-
-/// Makes one attempt through the transport, which keeps the deadline: its contract, and a promise of its conformance
-/// suite. A second timer here would be the dearest part of a short call.
-async fn ask(mediator: &Mediator, message: Outgoing, deadline: Instant) -> Response {
-    match mediator.node.transport.request(message, deadline).await {
-        Ok(answered) => answered,
-        Err(error) => Response::Failed(error.into()),
-    }
 }
 
 /// `unknown`: whether an earlier attempt may have run. Its outcome is asked for until the deadline.

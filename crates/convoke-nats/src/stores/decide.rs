@@ -59,7 +59,7 @@ impl FoundClaim {
     pub(super) fn may_be_busy(&self, claim: &Claim) -> bool {
         self.record.as_ref().is_some_and(|record| {
             record.state == StoredClaimState::Running
-                && record.fingerprint == claim.fingerprint
+                && is_same_command(record, claim)
                 && record.owner != claim.owner
         })
     }
@@ -69,7 +69,7 @@ impl FoundClaim {
         let Some(record) = &self.record else {
             return ClaimStep::Write(StoredClaim::running(claim, 0, claim.message_id, 1));
         };
-        if record.fingerprint != claim.fingerprint {
+        if !is_same_command(record, claim) {
             return ClaimStep::Answer(Claimed::Mismatch);
         }
         if let Some(outcome) = record.outcome() {
@@ -98,6 +98,10 @@ impl FoundClaim {
             _ => ClaimStanding::Lost,
         }
     }
+}
+
+fn is_same_command(record: &StoredClaim, claim: &Claim) -> bool {
+    record.fingerprint == claim.fingerprint || record.message_id == claim.message_id
 }
 
 /// The answer to the owner of a record that was stored as `revision`.
@@ -171,7 +175,7 @@ mod tests {
 
     #[test]
     fn another_payload_is_a_mismatch_in_every_state() {
-        let other = Claim { fingerprint: 8, ..claim(1) };
+        let other = Claim { fingerprint: 8, ..claim(2) };
         let outcome = StoredOutcome { rejected: false, answer: "x".into() };
         for record in [running(), running().released(), running().ended(&outcome)] {
             assert_eq!(found(record).claim(&other, Duration::ZERO), ClaimStep::Answer(Claimed::Mismatch));

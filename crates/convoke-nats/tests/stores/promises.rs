@@ -15,4 +15,5 @@ async fn fixture(test: &str) -> Option<Fixture> {
 
 mod single {
     convoke_conformance::stores!(super::fixture);
+    convoke_conformance::redelivery!(super::fixture);
 }

@@ -5,7 +5,7 @@ local message, attempt, last_fence = ARGV[2], 0, 0
 local state, holder, request, abandoned_ms, _, answer = read_claim(KEYS[1])
 if state then
   local attempts, fingerprint, first = string.match(request, '(%S+) (%S+) (%S+)')
-  if fingerprint ~= ARGV[3] then
+  if fingerprint ~= ARGV[3] and first ~= ARGV[2] then
     return { 'mismatch' }
   end
   if state ~= 'running' then

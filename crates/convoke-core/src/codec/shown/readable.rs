@@ -21,7 +21,7 @@ use uuid::Uuid;
 ///
 /// It cannot be sent back: a handler that wants bytes does not take their text.
 #[derive(Debug)]
-pub(super) struct ReadableValue(pub(super) Value);
+pub(in crate::codec) struct ReadableValue(pub(in crate::codec) Value);
 
 impl<'de> Deserialize<'de> for ReadableValue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

@@ -9,8 +9,8 @@ use uuid::Uuid;
 use super::{NO_EVENT_CAME, STORE_TIMEOUT};
 use crate::{
     Codec, Context, Event, Failure, Fault, Handled, Handler, HandlerSpec, Handlers, Message, Never, Options,
-    Registry, Sole, StagedRow, StoreErrorKind, context::steps::ANSWER_BYTES_MAX, fingerprint, kind,
-    node::NodeInner, staging::StagedItem,
+    Registry, Sole, StagedRow, StoreErrorKind, codec::canonical, context::steps::ANSWER_BYTES_MAX,
+    fingerprint, kind, node::NodeInner, staging::StagedItem,
 };
 
 /// The most commands that wait for one event and key, and the most bytes that they have together: the event must find room beside
@@ -90,7 +90,7 @@ impl<E: Event> Handler<WaitOver> for WaitsOver<E> {
 impl<E: Event> Handler<E> for Waits<E> {
     async fn handle(&self, event: E, cx: &Context) -> Handled {
         let Some(key) = event.key() else { return Ok(()) }; // nobody can wait for it
-        let content = Codec::MessagePack.encode(&event)?;
+        let content = Codec::MessagePack.encode_verified(&event).or_else(|_| canonical(&event))?;
         if content.len() > ANSWER_BYTES_MAX {
             return Err(Failure::poison(format!(
                 "an awaited event has 64 KiB at most, and `{}` of `{key}` has {} bytes: publish a key to what is large",
