@@ -32,15 +32,19 @@ use observed::ObservedRequest;
 use reply::{ReplyFormat, RouteOutcome};
 use request::RouteRequest;
 
-/// A message as an axum handler: what goes into `post(..)` or `get(..)`.
+/// An axum handler that sends a message. Pass it to `post(..)` or `get(..)`.
 ///
-/// The router's state is the [`Mediator`], or a type of yours of which it is a part (`Mediator: FromRef<S>`). A reply
-/// is answered 200, or 204 when it is `()`, as JSON, or as MessagePack to who asks for it in `Accept`. Refusals and
-/// errors are answered with [`ProblemDetails`](crate::ProblemDetails).
+/// The router's state must be the [`Mediator`], or a type that contains it (`Mediator: FromRef<S>`).
 ///
-/// A `traceparent` is carried on. An `Idempotency-Key` is the key of an idempotent command, and a replayed answer
-/// says so with `Idempotent-Replayed: true`; on any other command the key is refused, because it would promise
-/// what is not kept. All callers share their keys unless the route tells them apart by [`caller`](Self::caller).
+/// The response has status 200, or 204 if the reply is `()`. Its body is JSON, or MessagePack if the client
+/// requests that in `Accept`. Rejections and errors become [`ProblemDetails`](crate::ProblemDetails). A
+/// `traceparent` header is propagated.
+///
+/// # Idempotency keys
+///
+/// The `Idempotency-Key` header sets the key of an idempotent command. A stored response has the header
+/// `Idempotent-Replayed: true`. On any other command the key is rejected, because it would have no effect.
+/// All clients share one key space unless you separate them with [`caller`](Self::caller).
 pub struct Route<M: Message, F, R = <M as Message>::Reply> {
     source: F,
     dispatch: Dispatch<M, R>,
@@ -60,14 +64,14 @@ struct RequestKey {
     fingerprint: Option<u128>,
 }
 
-/// The answer to a command that was stored, to be run later.
+/// The result of enqueueing a command over HTTP.
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
 pub struct Accepted<C> {
-    /// The stored job: the body of the answer.
+    /// The stored job, which becomes the response body.
     #[serde(flatten)]
     pub job: Enqueued,
-    /// The command, for the address of what it will make.
+    /// The command, for building a `Location` header.
     #[serde(skip)]
     pub command: C,
 }
@@ -75,7 +79,8 @@ pub struct Accepted<C> {
 /// Tells who sent a request.
 type Caller = Arc<dyn Fn(&Request) -> String + Send + Sync>;
 
-/// The request's body is the command: JSON, or MessagePack, by its content type.
+/// Creates a route that sends the request body as a command. The body is JSON or MessagePack, depending on
+/// its content type.
 pub fn command<C>() -> Route<C, FromBody>
 where
     C: Command,
@@ -84,7 +89,7 @@ where
     Route::new(FromBody, |mediator, command, key, timeout| ask(mediator.send(command), key, timeout))
 }
 
-/// The query string is the query.
+/// Creates a route that parses the query string as a query and runs it.
 pub fn query<Q>() -> Route<Q, FromQuery>
 where
     Q: Query,
@@ -93,9 +98,9 @@ where
     Route::new(FromQuery, |mediator, query, key, timeout| ask(mediator.query(query), key, timeout))
 }
 
-/// Makes the command from parts of the request: a function of up to four axum extractors.
+/// Creates a route that builds a command with a function of up to four axum extractors.
 ///
-/// The last may read the body; [`Content`] reads it within the node's limits.
+/// The last extractor may read the body. Use [`Content`] to read it within the node's limits.
 ///
 /// ```
 /// # use convoke::{Command, Mediator};
@@ -125,7 +130,7 @@ where
     })
 }
 
-/// Makes the query from parts of the request: a function of up to four axum extractors.
+/// Creates a route that builds a query with a function of up to four axum extractors.
 pub fn query_with<F, A>(make: F) -> Route<F::Message, FromParts<F, A>>
 where
     F: Make<A>,
@@ -135,10 +140,12 @@ where
     Route::new(FromParts::new(make), |mediator, query, key, timeout| ask(mediator.query(query), key, timeout))
 }
 
-/// Stores the command that is the request's body, and answers 202: one of the nodes runs it, whatever becomes of this one.
+/// Creates a route that enqueues the request body as a command and responds with 202. The command runs even
+/// if this node dies.
 ///
-/// What cannot be handled, or is refused, ends with the dead letters, whose oldest make room. So let nobody post whom you would not let
-/// fill them: put [`bearer`](crate::bearer) or [`rate_limit`](crate::rate_limit) around the route.
+/// A command that fails or is rejected is dead-lettered, so an untrusted client could fill the dead-letter
+/// store and evict older entries. Protect the route with [`bearer`](crate::bearer) or
+/// [`rate_limit`](crate::rate_limit).
 ///
 /// ```
 /// # use convoke::{Command, Mediator};
@@ -157,7 +164,7 @@ pub fn enqueue<C: Command>() -> Route<C, FromBody, Accepted<C>> {
     Route::new(FromBody, store).status(StatusCode::ACCEPTED)
 }
 
-/// Stores a command that is made from parts of the request, as [`command_with`] makes it, and answers 202.
+/// Like [`enqueue`], but builds the command from extractors, as [`command_with`] does. It responds with 202.
 pub fn enqueue_with<F, A>(make: F) -> Route<F::Message, FromParts<F, A>, Accepted<F::Message>>
 where
     F: Make<A>,
@@ -221,12 +228,13 @@ impl<M: Message, F, R: Serialize + 'static> Route<M, F, R> {
         self
     }
 
-    /// Gives each caller idempotency keys of its own: without it, whoever sends a key that another caller used is given
-    /// the other's answer.
+    /// Gives each client a separate idempotency key space.
     ///
-    /// The name is what stays the same when the caller repeats a request, such as the user that a layer found and
-    /// left in the request's extensions. Requests without one may share the empty name. The handler gets the key
-    /// behind a hash of the name, which takes 33 of its 255 characters.
+    /// Without this, a client that sends another client's key receives the other client's response.
+    ///
+    /// The function returns a name that stays the same when a client retries, such as the user that an
+    /// authentication layer stored in the request's extensions. Anonymous requests can share the empty name.
+    /// The key is prefixed with a hash of the name, which uses 33 of its 255 characters.
     ///
     /// ```
     /// # use axum::{Router, extract::Request, routing::post};
@@ -251,15 +259,16 @@ impl<M: Message, F, R: Serialize + 'static> Route<M, F, R> {
         self
     }
 
-    /// The status of a reply. Default: 202 for what is enqueued, 201 with a [`location`](Self::location), 204 for `()`, else
-    /// 200.
+    /// Sets the success status. By default it is 202 for an enqueued command, 201 with a
+    /// [`location`](Self::location), 204 for `()`, and 200 otherwise.
     #[must_use]
     pub fn status(mut self, status: StatusCode) -> Self {
         self.replies.status = Some(status);
         self
     }
 
-    /// Adds a `Location` made from the reply, such as `/orders/17`. The status is 201 then, or 202 for what is enqueued.
+    /// Adds a `Location` header built from the reply, such as `/orders/17`. The status becomes 201, or stays
+    /// 202 for an enqueued command.
     #[must_use]
     pub fn location(mut self, location: impl Fn(&R) -> String + Send + Sync + 'static) -> Self {
         self.replies.location = Some(Arc::new(location));

@@ -1,4 +1,7 @@
-//! Tests for a transport, a store or an outbox of your own: one per promise, from one fixture and one line.
+//! Conformance tests for custom Convoke transports, stores and outboxes. Add this crate to your backend's
+//! `dev-dependencies`.
+//!
+//! You provide one fixture function, and a macro generates one test per guarantee:
 //!
 //! ```
 //! async fn fixture(_test: &str) -> Option<convoke_conformance::stores::Fixture> {
@@ -8,6 +11,10 @@
 //! convoke_conformance::stores!(fixture);
 //! # fn main() {}
 //! ```
+//!
+//! - [`stores`](mod@stores), [`outbox`](mod@outbox) and [`transport`](mod@transport) contain the suites.
+//! - [`history`] checks concurrent histories for linearizability.
+//! - [`TcpProxy`] and [`NatsCluster`] inject network and server failures.
 
 #[cfg(unix)]
 mod disk;
@@ -27,8 +34,10 @@ pub use nats_cluster::NatsCluster;
 pub use proxy::TcpProxy;
 pub use soak::{is_soak, proptest_cases};
 
-/// One `#[tokio::test]` per promise of an outbox; its argument is the path of an
-/// `async fn(test: &str) -> Option<stores::Fixture>` whose stores have one. The crate that uses it depends on tokio.
+/// Generates one `#[tokio::test]` per outbox guarantee.
+///
+/// Pass the path of an `async fn(test: &str) -> Option<stores::Fixture>` whose stores have an outbox. Your
+/// crate must depend on tokio.
 pub use crate::__conformance_outbox as outbox;
 
 /// Tests that an outbox keeps the order of every key of a commit. Use it next to [`outbox!`], with the same argument, if your store
@@ -39,10 +48,12 @@ pub use crate::__conformance_outbox_key_order as outbox_key_order;
 /// same argument.
 pub use crate::__conformance_redelivery as redelivery;
 
-/// One `#[tokio::test]` per promise of the stores; its argument is the path of an
-/// `async fn(test: &str) -> Option<Fixture>`. The crate that uses it depends on tokio.
+/// Generates one `#[tokio::test]` per store guarantee.
+///
+/// Pass the path of an `async fn(test: &str) -> Option<Fixture>`. Your crate must depend on tokio.
 pub use crate::__conformance_stores as stores;
 
-/// One `#[tokio::test]` per promise of a transport; its argument is the path of an
-/// `async fn(test: &str) -> Option<impl Fixture>`. The crate that uses it depends on tokio.
+/// Generates one `#[tokio::test]` per transport guarantee.
+///
+/// Pass the path of an `async fn(test: &str) -> Option<impl Fixture>`. Your crate must depend on tokio.
 pub use crate::__conformance_transport as transport;

@@ -1,4 +1,4 @@
-//! The promises of [`OutboxStore`], for stores that have one.
+//! The conformance suite for [`OutboxStore`].
 //!
 //! ```
 //! use convoke_conformance::stores::Fixture;

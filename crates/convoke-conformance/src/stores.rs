@@ -1,4 +1,4 @@
-//! The promises of [`IdempotencyStore`] and [`InboxStore`].
+//! The conformance suite for [`IdempotencyStore`] and [`InboxStore`].
 //!
 //! ```
 //! use convoke_conformance::stores::Fixture;
@@ -15,7 +15,7 @@
 //! # fn main() {}
 //! ```
 //!
-//! A fixture that starts a server may answer `None` after saying that the test it is told is skipped.
+//! A fixture that cannot start its server may report that the test is skipped and return `None`.
 
 use std::any::Any;
 use std::fmt;
@@ -56,7 +56,8 @@ pub struct Fixture {
 }
 
 impl Fixture {
-    /// Two handles on the same store; for a store of one process, the same handle twice.
+    /// Creates a fixture from two handles to the same store. For an in-process store, pass the same handle
+    /// twice.
     #[must_use]
     pub fn new(stores: Stores, second: Stores) -> Self {
         Self { stores, second, scope: format!("conformance:{}", Uuid::now_v7()), kept: None }

@@ -1,7 +1,8 @@
-//! The contracts that transports, stores and coordinators keep, and the tools they share. Applications need none of it.
+//! Traits and helpers for implementing transports, stores and coordinators. Applications do not need this
+//! module.
 //!
-//! `convoke-conformance` checks the contracts of stores and transports: a new one is a fixture and one line. The guide's page "A backend of
-//! your own" shows the way.
+//! The `convoke-conformance` crate tests that a store or transport meets its contract. See "Custom backends"
+//! in the manual.
 pub mod accept;
 pub mod backoff;
 pub mod duration;
@@ -9,7 +10,7 @@ pub mod sync;
 pub mod telemetry;
 pub mod trace;
 
-/// A message broker: requests, events, enqueued commands and dead letters.
+/// The interface to a message broker: requests, events, enqueued commands and dead letters.
 pub mod transport {
     pub use crate::{
         envelope::{Envelope, EnvelopeError, Expiry, Headers},
@@ -26,7 +27,7 @@ pub mod transport {
     };
 }
 
-/// Idempotency and inbox: who runs what, how it ended, and how far each node has come.
+/// The idempotency store, which holds claims and outcomes, and the inbox store, which holds checkpoints.
 pub mod store {
     pub use crate::store::{
         Claim, ClaimHolder, ClaimKey, Claimed, IdempotencyStore, InboxStore, StoreError, StoreErrorKind,
@@ -34,7 +35,8 @@ pub mod store {
     };
 }
 
-/// The outbox: messages that are recorded with the outcome of their handler, and then relayed to the broker.
+/// The transactional outbox, which commits messages with a handler's outcome and then relays them to the
+/// broker.
 pub mod outbox {
     pub use crate::{
         outbox::{OutboxAdmin, OutboxPage, OutboxPart, RowInfo, WaitingRow, unknown_place},
@@ -46,7 +48,7 @@ pub mod outbox {
     };
 }
 
-/// Leadership: who leads, and how a request gets there.
+/// Leader election, and forwarding requests to the leader.
 pub mod coordinator {
     pub use crate::{
         coordinator::{Coordinator, CoordinatorHealth, Tenure},

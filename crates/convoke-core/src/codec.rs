@@ -1,4 +1,4 @@
-//! Payloads: values to bytes, and bytes from strangers to values within [`Limits`].
+//! Encoding of payloads, and decoding of untrusted payloads within [`Limits`].
 
 mod error;
 mod fieldless;
@@ -27,9 +27,9 @@ use serde::{Deserialize, Serialize};
 /// Room for a typical message, so that encoding it allocates once.
 const ENCODED_BYTES_HINT: usize = 256;
 
-/// The format in which payloads are written.
+/// A payload format.
 ///
-/// What is encoded is not checked against [`Limits`]; the receiver does that, with its own.
+/// Encoding does not check [`Limits`]. The receiver applies its own limits when it decodes.
 ///
 /// ```
 /// use convoke_core::codec::{Codec, Limits};
@@ -40,12 +40,14 @@ const ENCODED_BYTES_HINT: usize = 256;
 /// assert_eq!(back, ("apples".to_owned(), 3));
 /// # Ok::<(), convoke_core::codec::CodecError>(())
 /// ```
+#[doc(alias = "serialization")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 #[non_exhaustive]
 pub enum Codec {
-    /// MessagePack with field names, so that fields can be added and other languages can read it.
+    /// MessagePack with field names, so that you can add fields and read it from other languages.
     ///
-    /// A `Vec<u8>` is written as an array of numbers, one item per byte; [`Bytes`] and `serde_bytes` are compact.
+    /// A `Vec<u8>` is encoded as an array with one number per byte. Use [`Bytes`] or `serde_bytes` for a
+    /// compact encoding.
     #[default]
     MessagePack,
     /// JSON, for people and browsers.
@@ -53,7 +55,7 @@ pub enum Codec {
 }
 
 impl Codec {
-    /// The media type of what this codec writes.
+    /// Returns the media type of this format.
     pub const fn content_type(self) -> &'static str {
         match self {
             Self::MessagePack => "application/msgpack",
@@ -61,10 +63,10 @@ impl Codec {
         }
     }
 
-    /// The codec that reads this media type, if there is one.
+    /// Returns the codec for a media type, if there is one.
     ///
-    /// Case and parameters (`; charset=utf-8`) do not matter. The older names of MessagePack and every `+json` type
-    /// are understood.
+    /// Case and parameters (`; charset=utf-8`) are ignored. The older MessagePack media types and all `+json`
+    /// types are recognized.
     pub fn from_content_type(content_type: &str) -> Option<Self> {
         const MESSAGE_PACK: [&str; 3] =
             ["application/msgpack", "application/x-msgpack", "application/vnd.msgpack"];
@@ -79,12 +81,11 @@ impl Codec {
         json.then_some(Self::Json)
     }
 
-    /// Writes a value.
+    /// Encodes a value.
     ///
     /// # Errors
-    ///
-    /// [`CodecErrorKind::Encode`] when the value's `Serialize` refuses, or when the format cannot hold it
-    /// (JSON maps need keys that are strings or numbers).
+    /// Returns [`CodecErrorKind::Encode`] if the value's `Serialize` implementation fails or the format
+    /// cannot represent it. For example, JSON map keys must be strings or numbers.
     pub fn encode<T>(self, value: &T) -> Result<Bytes, CodecError>
     where
         T: Serialize + ?Sized,
@@ -100,19 +101,19 @@ impl Codec {
         Ok(Bytes::from(buffer))
     }
 
-    /// Reads a value that fills the payload, after checking the payload against the limits.
+    /// Checks the payload against the limits and decodes it. The value must use the whole payload.
     ///
-    /// The check is one pass without recursion or allocation. It comes before `T` sees a byte, because the
-    /// parsers' own guards do not hold for every type: MessagePack bombs of 120 KB would overflow a worker's
-    /// stack and abort the process. It costs some 0.1 µs for a payload of 200 bytes, a fraction of the reading.
+    /// The check is a single pass without recursion or allocation, and costs a fraction of the decoding. It
+    /// runs before `T` sees any data, because the parsers' own guards do not cover every type. Without it, a
+    /// crafted MessagePack payload of 120 KB could overflow the stack and abort the process.
     ///
-    /// A unit struct ignores the fields of a payload, and a struct reads a unit's payload as one without fields. In
-    /// MessagePack, addresses and UUIDs are also read where `T` expects their text, as it does inside tagged, untagged and
-    /// flattened shapes.
+    /// A unit struct ignores any fields in the payload, and a struct reads a unit's payload as if it had no
+    /// fields. In MessagePack, addresses and UUIDs are also accepted where `T` expects their string form, as
+    /// it does inside tagged, untagged and flattened types.
     ///
     /// # Errors
-    ///
-    /// Any [`CodecErrorKind`] but [`Encode`](CodecErrorKind::Encode). The payload is then none of `T`, now or later.
+    /// Returns any [`CodecErrorKind`] except [`Encode`](CodecErrorKind::Encode). The payload is not a valid
+    /// `T`, so retrying cannot help.
     pub fn decode<'de, T>(self, payload: &'de [u8], limits: &Limits) -> Result<T, CodecError>
     where
         T: Deserialize<'de>,

@@ -2,49 +2,63 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Fault, Invalid, TransportError, TransportErrorKind};
 
-/// The error that the caller of a command or a query sees.
+/// The error returned to the caller of a command or query.
 ///
-/// [`executed`](Self::executed) says for each whether the handler ran, in any of the attempts that one call made.
+/// Check [`executed`](Self::executed) before you retry. It reports whether the handler ran in any of the
+/// call's attempts.
+///
+/// ```
+/// use convoke_core::{Executed, Rejection, SendError};
+///
+/// fn advice(error: &SendError<Rejection>) -> &'static str {
+///     match (error.rejected(), error.executed()) {
+///         (Some(_), _) => "show the rejection to the user",
+///         (None, Executed::No) => "the handler did not run, so a retry is safe",
+///         (None, _) => "retry only with the same idempotency key",
+///     }
+/// }
+/// ```
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SendError<E> {
-    /// The handler refused. It ran.
+    /// The handler ran and rejected the request.
     #[error("rejected: {0}")]
     Rejected(E),
-    /// The content breaks the message's own rules. Nothing ran.
+    /// The message failed validation. The handler did not run.
     #[error("{0}")]
     Invalid(Invalid),
-    /// The receiver could not read the message. Nothing ran.
+    /// The receiver could not decode the message. The handler did not run.
     #[error("undecodable: {0}")]
     Undecodable(String),
-    /// The idempotency key was used with another payload. Nothing ran.
+    /// The idempotency key was already used with a different payload. The handler did not run.
     #[error("the idempotency key was used with another payload")]
     KeyReused,
-    /// An earlier send under this key was still running when the deadline came.
+    /// An earlier request with this key was still running at the deadline.
     #[error("still in progress")]
     InProgress,
-    /// No node handles it. Nothing ran.
+    /// No node handles this message. The handler did not run.
     #[error("no handler")]
     NoHandler,
-    /// The node has more to do than it takes. Nothing ran.
+    /// The node is overloaded. The handler did not run.
     #[error("overloaded")]
     Overloaded,
-    /// The node still replays its views, and answers no query from a part of them. Nothing ran.
+    /// The node is still rebuilding its views, and does not serve queries from incomplete data. The handler
+    /// did not run.
     #[error("not ready: the node still replays its views")]
     NotReady,
-    /// Only the leader handles it, and this node is not the leader. Nothing ran.
+    /// Only the leader handles this message, and this node is not the leader. The handler did not run.
     #[error("not the leader{}", .leader.as_ref().map(|l| format!(", ask {l}")).unwrap_or_default())]
     NotLeader {
-        /// The address of the leader, when it is known.
+        /// The leader's address, if it is known.
         leader: Option<String>,
     },
-    /// A store or broker it needs is away. Nothing ran.
+    /// A required store or broker is unavailable. The handler did not run.
     #[error("unavailable: {0}")]
     Unavailable(String),
-    /// The connection broke while waiting: it may have run.
+    /// The connection was lost before the reply arrived. The handler may have run.
     #[error("connection lost while waiting for the answer")]
     Disconnected,
-    /// No answer before the deadline: it may have run.
+    /// No reply arrived before the deadline. The handler may have run.
     #[error("no answer in time")]
     TimedOut,
     /// The handler ran and failed.
@@ -64,21 +78,21 @@ pub(crate) fn joined(chain: &[String]) -> String {
     text
 }
 
-/// The answer to the question whether a message was executed.
+/// Whether the handler ran.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Executed {
-    /// The handler ran to its end.
+    /// The handler ran to completion.
     Yes,
-    /// Nothing ran: sending again is safe.
+    /// The handler did not run, so it is safe to retry.
     No,
-    /// The message may have run, or may still run.
+    /// The handler may have run, or may still run.
     Unknown,
-    /// The message is running.
+    /// The handler is still running.
     Running,
 }
 
 impl<E> SendError<E> {
-    /// The refusal, when it is one.
+    /// Returns the rejection, if this is one.
     pub fn rejected(&self) -> Option<&E> {
         if let Self::Rejected(err) = self { Some(err) } else { None }
     }
@@ -120,41 +134,41 @@ impl<E> From<DeliveryError> for SendError<E> {
     }
 }
 
-/// Why a delivery was neither answered nor refused. What behaviours see and return.
+/// The error of a delivery that produced neither a reply nor a rejection. Behaviours receive and return it.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DeliveryError {
-    /// The content breaks the message's own rules.
+    /// The message failed validation.
     #[error("{0}")]
     Invalid(Invalid),
-    /// The message could not be read.
+    /// The message could not be decoded.
     #[error("undecodable: {0}")]
     Undecodable(String),
-    /// The idempotency key was used with another payload.
+    /// The idempotency key was already used with a different payload.
     #[error("the idempotency key was used with another payload")]
     KeyReused,
-    /// An earlier run under this key has not ended.
+    /// An earlier attempt with this key is still running.
     #[error("still in progress")]
     InProgress,
-    /// No node handles it.
+    /// No node handles this message.
     #[error("no handler")]
     NoHandler,
-    /// More work than this node takes.
+    /// This node is overloaded.
     #[error("overloaded")]
     Overloaded,
-    /// This node still replays its views, and answers no query from a part of them.
+    /// This node is still rebuilding its views, and does not serve queries from incomplete data.
     #[error("not ready: the node still replays its views")]
     NotReady,
-    /// This node does not lead.
+    /// This node is not the leader.
     #[error("not the leader")]
     NotLeader {
-        /// The address of the leader, when it is known.
+        /// The leader's address, if it is known.
         leader: Option<String>,
     },
-    /// A store or broker is away.
+    /// A required store or broker is unavailable.
     #[error("unavailable: {0}")]
     Unavailable(String),
-    /// The connection broke while waiting.
+    /// The connection was lost before the reply arrived.
     #[error("connection lost while waiting for the answer")]
     Disconnected,
     /// The deadline passed.
@@ -166,7 +180,7 @@ pub enum DeliveryError {
 }
 
 impl DeliveryError {
-    /// A fault with the error that caused it.
+    /// Creates a fault from the error that caused it.
     pub fn fault(source: impl Into<crate::BoxError>) -> Self {
         Self::Faulted(Fault::new(source))
     }
@@ -193,7 +207,7 @@ impl DeliveryError {
         if self.executed() == Executed::No { Self::Disconnected } else { self }
     }
 
-    /// The failure as it travels to the caller: a word and a text.
+    /// Converts the error to its wire form, which has a code and a description.
     pub fn to_wire(&self) -> WireFailure {
         let (code, detail) = match self {
             Self::Invalid(invalid) => return WireFailure::invalid(invalid),
@@ -212,7 +226,8 @@ impl DeliveryError {
         WireFailure { code: code.to_owned(), detail, violations: Invalid::default() }
     }
 
-    /// The failure as a caller reads it. A word it does not know may have run, so it counts as a fault.
+    /// Converts the wire form back to an error. An unknown code becomes a fault, because the handler may have
+    /// run.
     pub fn from_wire(wire: WireFailure) -> Self {
         match wire.code.as_str() {
             "invalid" => Self::Invalid(wire.violations),
@@ -248,15 +263,15 @@ impl From<TransportError> for DeliveryError {
     }
 }
 
-/// A [`DeliveryError`] as it travels.
+/// The wire form of a [`DeliveryError`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WireFailure {
-    /// The word for it, such as `overloaded`.
+    /// The error code, such as `overloaded`.
     pub code: String,
-    /// The text for a person.
+    /// A human-readable description.
     #[serde(default)]
     pub detail: String,
-    /// For `invalid`.
+    /// The violations, if the code is `invalid`.
     #[serde(default)]
     pub violations: Invalid,
 }

@@ -1,4 +1,5 @@
-//! The in-process bus: queue groups, fan-out, redelivery, deadlines and limits as over a network, in one process.
+//! An in-process transport and stores, with the same queue groups, fan-out, redelivery, deadlines and limits
+//! as over a network.
 mod bus;
 mod consumer;
 mod dead_letters;
@@ -31,20 +32,21 @@ pub(crate) use stores::stores_of_one_node;
 pub use stores::{InProcessStores, stores_in_process};
 pub use watch::{Bus, Faults};
 
-/// A transport within one process. Nodes whose transports were made from one another share a bus.
+/// A transport within one process. To put several nodes on one bus, use [`another_node`](Self::another_node).
 ///
 /// ```
 /// # use convoke_core::in_process::InProcess;
 /// let first = InProcess::new();
 /// let second = first.another_node(); // for the second node of this process
 /// ```
+#[doc(alias = "in-memory")]
 pub struct InProcess {
     bus: Arc<BusHub>,
     membership: Mutex<Option<Arc<BusMembership>>>,
 }
 
 impl InProcess {
-    /// A bus of its own, with one place for a node.
+    /// Creates a new bus and returns the transport for its first node.
     pub fn new() -> Self {
         Self::on(Arc::new(BusHub::default()))
     }
@@ -53,13 +55,13 @@ impl InProcess {
         Self { bus, membership: Mutex::new(None) }
     }
 
-    /// A place for another node on the same bus.
+    /// Returns a transport for another node on the same bus.
     #[must_use]
     pub fn another_node(&self) -> Self {
         Self::on(self.bus.clone())
     }
 
-    /// The view of the bus, for tests.
+    /// Returns a handle for inspecting the bus in tests.
     pub fn bus(&self) -> Bus {
         Bus::of(self.bus.clone())
     }

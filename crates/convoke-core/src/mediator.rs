@@ -23,9 +23,22 @@ pub use publish::Publish;
 /// The time that a call may take when it wants more than a clock can tell.
 const TIMEOUT_MAX: std::time::Duration = std::time::Duration::from_hours(24 * 365);
 
-/// A handle to a running node: sends commands, asks queries, publishes events. Cloning it is cheap.
+/// A handle to a running node that sends commands, runs queries and publishes events. Cloning it is cheap.
 ///
-/// It has no type parameter, so it goes into any struct of yours.
+/// It has no type parameters, so you can store it in any struct. Get one from
+/// [`Node::mediator`](crate::Node::mediator) or [`Context::mediator`](crate::Context::mediator).
+///
+/// ```no_run
+/// # use convoke_core::{BoxError, Command, Event, Mediator};
+/// # use std::time::Duration;
+/// # async fn example(mediator: Mediator, place_order: impl Command, send_reminder: impl Command, sale_started: impl Event) -> Result<(), BoxError> {
+/// let reply = mediator.send(place_order).timeout(Duration::from_secs(2)).await?;
+/// mediator.enqueue(send_reminder).after(Duration::from_secs(3600)).await?;
+/// mediator.publish(sale_started).await?;
+/// # Ok(())
+/// # }
+/// ```
+#[doc(alias = "bus", alias = "client", alias = "dispatcher")]
 #[derive(Clone)]
 pub struct Mediator {
     pub(crate) node: Arc<NodeInner>,
@@ -49,39 +62,44 @@ impl Mediator {
         Self { node, within: Some(WithinHandler { cause, deadline, view }) }
     }
 
-    /// Sends a command to one of the nodes that handle it, and waits for the outcome.
+    /// Sends a command to one node that handles it, and waits for the outcome.
     ///
-    /// An idempotent command is repeated under its key while its outcome is unknown and time is left. Any other
-    /// command is repeated only when it certainly did not run, within a budget.
+    /// An idempotent command is retried with the same key until its outcome is known or the deadline passes.
+    /// Other commands are retried only if they definitely did not run, and only within the retry budget.
+    #[doc(alias = "request", alias = "rpc")]
     pub fn send<C: Command>(&self, command: C) -> Call<'_, C> {
         Call::new(self, command, false)
     }
 
-    /// Asks a query: this node when it has the handler, else one that has.
+    /// Runs a query on this node if it has the handler, and otherwise on a node that does.
     pub fn query<Q: Query>(&self, query: Q) -> Call<'_, Q> {
         Call::new(self, query, true)
     }
 
-    /// Publishes an event and waits until it is stored. Delivery is at least once: each handler's effect is
-    /// kept to once by its checkpoint, not by the transport.
+    /// Publishes an event and waits until the broker has stored it.
+    ///
+    /// Delivery is at least once. Receiving nodes use their checkpoints to skip events that a handler has
+    /// already finished.
+    #[doc(alias = "broadcast", alias = "emit")]
     pub fn publish<E: Event>(&self, event: E) -> Publish<'_, E> {
         Publish::new(self, event)
     }
 
-    /// Stores a command, and returns when it is stored. It stays until one of the nodes that handle it has settled it, whatever
-    /// becomes of the caller and of each node. Faulted runs are repeated; what cannot be handled, and a refusal, which here has
-    /// nobody to tell, ends with the dead letters.
+    /// Enqueues a command as a background job, and returns once it is stored.
     ///
-    /// Sent and enqueued under one idempotency key, a command runs once.
+    /// The job survives the loss of the caller and of any node. Faults are retried. The job is dead-lettered
+    /// if it exhausts its retries, or if it is rejected, since no caller is waiting for the rejection.
+    ///
+    /// A command that is both sent and enqueued with one idempotency key runs once.
+    #[doc(alias = "job", alias = "background job", alias = "queue")]
     pub fn enqueue<C: Command>(&self, command: C) -> Enqueue<'_, C> {
         Enqueue::new(self, command)
     }
 
-    /// Takes back an enqueued command that is not due yet. `false` when there is none of this id, or its time
-    /// has come.
+    /// Cancels a delayed command. Returns `false` if the ID does not exist or the command is already due.
     ///
     /// # Errors
-    /// `Unavailable` or `TimedOut` when the broker does not answer within the `request_timeout`.
+    /// Returns `Unavailable` or `TimedOut` if the broker does not respond within `request_timeout`.
     pub async fn cancel(&self, id: Uuid) -> Result<bool, SendError<Never>> {
         let deadline = self.deadline(Instant::now(), self.node.config.request_timeout);
         let cancelled = tokio::time::timeout_at(deadline, self.node.transport.cancel(id, deadline)).await;
@@ -90,17 +108,20 @@ impl Mediator {
             .map_err(|error| DeliveryError::from(error).into())
     }
 
-    /// Sends many commands, at most 64 at once, and returns the outcomes in their order.
+    /// Sends many commands, up to 64 concurrently, and returns their outcomes in the same order.
     ///
-    /// Takes anything that can be looped over; for a stream of outcomes see [`Mediator::send_stream`].
+    /// To receive the outcomes as a stream, use [`Mediator::send_stream`].
+    #[doc(alias = "batch")]
     pub async fn send_all<C: Command>(&self, commands: impl IntoIterator<Item = C>) -> Vec<call::Sent<C>> {
         use futures_util::StreamExt;
         let calls = commands.into_iter().map(|command| self.send(command).into_future()).collect::<Vec<_>>();
         futures_util::stream::iter(calls).buffered(SEND_ALL_MAX).collect().await
     }
 
-    /// Sends the commands of a stream, at most `at_once` (up to 1024) at a time; outcomes come in the commands'
-    /// order, as a stream, and commands are taken from theirs only as outcomes are taken from it.
+    /// Sends a stream of commands, and returns a stream of their outcomes in the same order.
+    ///
+    /// Up to `at_once` commands run concurrently, with a maximum of 1024. New commands are pulled only as you
+    /// consume outcomes.
     pub fn send_stream<'a, C: Command>(
         &'a self,
         commands: impl futures_util::Stream<Item = C> + Send + 'a,
@@ -110,7 +131,7 @@ impl Mediator {
         commands.map(|command| self.send(command).into_future()).buffered(at_once.clamp(1, SEND_STREAM_MAX))
     }
 
-    /// The id of this node.
+    /// The ID of this node.
     pub fn node(&self) -> &str {
         &self.node.identity.node
     }
@@ -120,29 +141,33 @@ impl Mediator {
         &self.node.identity.service
     }
 
-    /// The bounds of what this node decodes, for those who decode on its behalf.
+    /// Returns this node's payload limits, for code that decodes payloads on its behalf.
     pub fn limits(&self) -> crate::Limits {
         self.node.config.limits
     }
 
-    /// The health of this node and of what it depends on. Takes at most half a second.
+    /// Checks the health of this node and its dependencies. It takes at most 500 ms.
     pub async fn health(&self) -> Health {
         self.node.health().await
     }
 
-    /// Waits until this node is told to stop. Answers that go on for long, such as streams of events, should end then: the stop waits
-    /// for them.
+    /// Waits until this node starts to shut down.
+    ///
+    /// Use it to end long-lived responses, such as event streams, because a graceful shutdown waits for them.
     pub async fn stopping(&self) {
         let _ = self.node.announced.subscribe().wait_for(|told| *told).await; // the sender lives in the node
     }
 
-    /// The dead letters of this namespace: to look at, to replay, to drop. `None`: the transport keeps them out of reach.
+    /// Returns a handle for listing, replaying and dropping this namespace's dead letters, or `None` if the
+    /// transport does not support that.
     pub fn dead_letters(&self) -> Option<Arc<dyn DeadLetters>> {
         self.node.transport.dead_letters()
     }
 
-    /// Handles a request that another node forwarded to this one as to the leader: what the far side of a
-    /// [`Forwarder`](crate::Forwarder) calls. See [`ForwardedRequests::handle`](crate::backend::coordinator::ForwardedRequests::handle).
+    /// Handles a request that a follower forwarded to this node. The receiving side of a
+    /// [`Forwarder`](crate::Forwarder) calls it.
+    ///
+    /// See [`ForwardedRequests::handle`](crate::backend::coordinator::ForwardedRequests::handle).
     pub async fn handle_forwarded(&self, request: &[u8]) -> Bytes {
         match self.node.forwarded.get() {
             Some(forwarded) => forwarded.handle(request).await,

@@ -143,9 +143,10 @@ impl Deref for NodeInner {
     }
 }
 
-/// A running node: owns what consumes and serves. Made by `App::start`.
+/// A running instance of a service, created by `App::start`.
 ///
-/// Dropping it stops the intake at once; [`Node::stop`] also finishes what is in flight.
+/// Call [`Node::stop`] or [`Node::run_until`] for a graceful shutdown. If you drop the node instead, it stops
+/// accepting messages immediately and does not wait for in-flight work.
 pub struct Node {
     inner: Arc<NodeInner>,
     _relaying: Option<RelayTask>,
@@ -170,35 +171,37 @@ impl Node {
         self.schedules = schedules;
     }
 
-    /// A handle for sending and asking.
+    /// Returns a handle for sending and publishing messages.
     pub fn mediator(&self) -> Mediator {
         Mediator::of(self.inner.clone())
     }
 
-    /// The dead letters of this namespace: to look at, to replay, to drop. `None`: the transport keeps it out of reach.
+    /// Returns a handle for listing, replaying and dropping this namespace's dead letters, or `None` if the
+    /// transport does not support that.
     pub fn dead_letters(&self) -> Option<Arc<dyn DeadLetters>> {
         self.inner.transport.dead_letters()
     }
 
-    /// The node's id, stable over restarts.
+    /// The node's ID, which is stable across restarts.
     pub fn id(&self) -> &str {
         &self.inner.identity.node
     }
 
-    /// The health of this node and of what it depends on. Takes at most half a second.
+    /// Checks the health of this node and its dependencies. It takes at most 500 ms.
     pub async fn health(&self) -> Health {
         self.inner.health().await
     }
 
-    /// The lag of the service's outbox, as this node last saw it. `None`: its stores have no outbox.
+    /// Returns the outbox lag that this node last observed, or `None` if its stores have no outbox.
     pub fn outbox(&self) -> Option<OutboxLag> {
         self.inner.relay.as_ref().map(OutboxRelay::lag)
     }
 
-    /// Waits until the node is ready: connected, declared, views replayed.
+    /// Waits until the node is connected, has declared its streams and has rebuilt its views.
     ///
     /// # Errors
-    /// What is missing, when the time is up or a dependency failed for good.
+    /// Returns an error that names the missing dependency if the time runs out or a dependency fails
+    /// permanently.
     pub async fn ready(&self, within: Duration) -> Result<(), Error> {
         let deadline = Instant::now() + within;
         loop {
@@ -213,16 +216,16 @@ impl Node {
         }
     }
 
-    /// Drops readiness ahead of the stop; see [`StopNotice`].
+    /// Returns a handle that marks the node as not ready before it stops. See [`StopNotice`].
     pub fn stop_notice(&self) -> StopNotice {
         StopNotice(self.inner.clone())
     }
 
-    /// Runs until the future ends, then stops in order. Ends with an error when something fails for good, such
-    /// as credentials that are refused when the broker comes back.
+    /// Runs until `shutdown` completes, and then shuts down gracefully.
     ///
     /// # Errors
-    /// What failed.
+    /// Returns early after a permanent failure, such as credentials that the broker rejects on reconnection.
+    #[doc(alias = "graceful shutdown")]
     pub async fn run_until(self, shutdown: impl Future<Output = ()>) -> Result<LeaveReport, Error> {
         let failed = tokio::select! {
             () = shutdown => None,
@@ -245,12 +248,22 @@ impl Node {
         }
     }
 
-    /// Stops in order: readiness drops, singletons end and leadership is transferred, groups are left without losing
-    /// a request, what runs is finished or handed back, what lies in the outbox is published, the connection and the
-    /// membership of the cluster end. Takes at most the configuration's `leave_timeout` and a second.
+    /// Shuts the node down gracefully. It takes at most the configuration's `leave_timeout` plus one second.
     ///
-    /// Handlers that are still running can call this node's other handlers through their context, even if no other node has
-    /// them.
+    /// The node does the following, in order:
+    ///
+    /// - It reports that it is not ready.
+    /// - It stops its singletons and transfers leadership.
+    /// - It leaves its queue groups without losing a request.
+    /// - It finishes or requeues in-flight messages.
+    /// - It publishes the messages in the outbox.
+    /// - It closes its connection and leaves the cluster.
+    ///
+    /// Handlers that are still running can call this node's other handlers through their context, even if no
+    /// other node has them.
+    #[doc(alias = "graceful shutdown")]
+    #[doc(alias = "shutdown")]
+    #[doc(alias = "drain")]
     pub async fn stop(self) -> LeaveReport {
         self.left().await
     }
@@ -294,13 +307,15 @@ impl Node {
     }
 }
 
-/// Drops a node's readiness while it still works: for whoever has something to do between the signal and
-/// [`Node::stop`], such as a server in front of the node that finishes its requests.
+/// Marks a node as not ready while it keeps handling messages.
+///
+/// Use it between the shutdown signal and [`Node::stop`], for example while an HTTP server finishes its
+/// requests.
 #[derive(Clone)]
 pub struct StopNotice(Arc<NodeInner>);
 
 impl StopNotice {
-    /// From now on the node's health says that it is stopping. Nothing else changes.
+    /// Makes the node's health report that it is stopping. Nothing else changes.
     pub fn give(&self) {
         self.0.announced.send_replace(true);
     }

@@ -5,12 +5,12 @@ use serde::Serialize;
 
 use crate::{Codec, CodecError, Invalid, Kind as _, Message, MessageKind};
 
-/// The content of a message or of an answer: encoded, or still the value itself.
+/// The payload of a message or reply, either encoded or as the original value.
 ///
-/// A value stays a value while it does not leave the process.
+/// A value is not encoded unless it leaves the process.
 #[derive(Clone)]
 pub enum Payload {
-    /// Encoded.
+    /// An encoded value.
     Bytes {
         /// The codec of the bytes.
         codec: Codec,
@@ -19,15 +19,17 @@ pub enum Payload {
     },
     /// A message that has not left the process.
     Message(Arc<dyn MessageBody>),
-    /// A reply or a refusal that has not left the process.
+    /// A reply or rejection that has not left the process.
     Answer(Arc<dyn AnswerBody>),
 }
 
 impl Payload {
-    /// The encoded form: what it is already, a message in its own format, or what `codec` makes of an answer.
+    /// Returns the encoded payload.
+    ///
+    /// Bytes are returned unchanged. A message is encoded in its own format, and a reply with `codec`.
     ///
     /// # Errors
-    /// When the value cannot be encoded.
+    /// Returns an error if the value cannot be encoded.
     pub fn encoded(&self, codec: Codec) -> Result<(Codec, Bytes), CodecError> {
         match self {
             Self::Bytes { codec, bytes } => Ok((*codec, bytes.clone())),
@@ -36,7 +38,7 @@ impl Payload {
         }
     }
 
-    /// Nothing, encoded.
+    /// Returns an empty encoded payload.
     pub fn empty() -> Self {
         Self::Bytes { codec: Codec::default(), bytes: Bytes::new() }
     }
@@ -52,23 +54,23 @@ impl fmt::Debug for Payload {
     }
 }
 
-/// A message without its type.
+/// A type-erased message.
 pub trait MessageBody: Any + Send + Sync {
     /// The wire name of the message.
     fn name(&self) -> &'static str;
-    /// The format in which the message travels.
+    /// The wire format of the message.
     fn codec(&self) -> Codec;
-    /// The encoded message. A command's hash sets are sorted.
+    /// Encodes the message, with its hash sets sorted.
     ///
     /// # Errors
-    /// When it cannot be encoded, or only in a way that its own type cannot decode.
+    /// Returns an error if the message cannot be encoded in a form that its own type can decode.
     fn encode(&self, codec: Codec) -> Result<Bytes, CodecError>;
-    /// Checks its content.
+    /// Validates the message.
     ///
     /// # Errors
-    /// Each violation.
+    /// Returns each violation.
     fn validate(&self) -> Result<(), Invalid>;
-    /// The key by which the message is ordered.
+    /// Returns the ordering key.
     fn key(&self) -> Option<String>;
 }
 
@@ -94,12 +96,12 @@ impl<M: Message> MessageBody for M {
     }
 }
 
-/// A reply or a refusal without its type.
+/// A type-erased reply or rejection.
 pub trait AnswerBody: Any + Send + Sync {
-    /// The encoded value.
+    /// Encodes the value.
     ///
     /// # Errors
-    /// When it cannot be encoded.
+    /// Returns an error if the value cannot be encoded.
     fn encode(&self, codec: Codec) -> Result<Bytes, CodecError>;
 }
 

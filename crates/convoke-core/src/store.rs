@@ -16,29 +16,29 @@ pub use outbox::{
 };
 pub use split_commit::{RowsBySlot, SplitCommit};
 
-/// The stores of a node.
+/// The idempotency, inbox and outbox stores of a node.
 #[derive(Clone)]
 pub struct Stores {
-    /// The claims, which say who runs what: idempotent commands, and events handled by a group.
+    /// Stores claims (idempotency records) for idempotent commands and for events handled by a group.
     pub idempotency: Arc<dyn IdempotencyStore>,
-    /// The inbox, which says how far each handler of a node has come in a stream.
+    /// Stores checkpoints, which record the events that each handler of a node has finished.
     pub inbox: Arc<dyn InboxStore>,
-    /// The first awaited event of each key, and who waits for it. Far more records than the inbox has, and so in a place of their own
-    /// where room is set apart.
+    /// Stores the first awaited event of each key, and the workflows that wait for it. It holds far more
+    /// records than the inbox, so a backend with quotas gives it separate space.
     pub awaited: Arc<dyn InboxStore>,
-    /// The outbox, where staged messages lie until the broker has them. Without one they are published before the
+    /// Holds staged messages until the broker has them. Without an outbox, they are published before the
     /// outcome is stored.
     pub outbox: Option<Arc<dyn OutboxStore>>,
 }
 
 impl Stores {
-    /// All from one value, as backends make them.
+    /// Creates stores without an outbox from one backend.
     pub fn of<S: IdempotencyStore + InboxStore>(store: S) -> Self {
         let store = Arc::new(store);
         Self { idempotency: store.clone(), inbox: store.clone(), awaited: store, outbox: None }
     }
 
-    /// Stores with an outbox.
+    /// Creates stores with an outbox from one backend.
     pub fn with_outbox<S: IdempotencyStore + InboxStore + OutboxStore>(store: S) -> Self {
         let store = Arc::new(store);
         Self { idempotency: store.clone(), inbox: store.clone(), awaited: store.clone(), outbox: Some(store) }
@@ -51,34 +51,35 @@ impl fmt::Debug for Stores {
     }
 }
 
-/// Remembers which key is being run by whom, and how it ended.
+/// Stores claims: records of which attempt owns an idempotency key, and of its outcome.
 ///
 /// # Contract
-/// - One record per [`ClaimKey`]. `claim`, `renew`, `complete` and `release` are atomic.
-/// - The lease runs by the store's own clock. A record whose lease ran out can be claimed by another owner, and
-///   the new claim has a higher fence; fences of one key only grow, also across the expiry of a record.
-/// - A repeated `claim` or `complete` of the same owner is answered as the first one was: a call whose
-///   answer was lost may be repeated.
-/// - A claim with the record's first message id should not be a mismatch, whatever its fingerprint: it is a redelivery,
-///   possibly to a node that computes fingerprints differently.
-/// - `complete` and `release` of an owner whose fence is not the latest change nothing.
-/// - Completed records are kept for the retention, counted from completion.
+/// - There is one record per [`ClaimKey`]. `claim`, `renew`, `complete` and `release` are atomic.
+/// - Leases use the store's clock. Once a lease has expired, another owner can claim the key with a higher
+///   fencing token. A key's tokens only increase, even after its record has expired.
+/// - A repeated `claim` or `complete` from the same owner returns the same result, so a call whose response
+///   was lost can be retried.
+/// - A claim with the record's first message ID should not be a mismatch, regardless of its fingerprint. It
+///   is a redelivery, possibly to a node that computes fingerprints differently.
+/// - `complete` and `release` do nothing if the owner's fencing token is not the latest.
+/// - A completed record is kept for the retention period, starting at completion.
 /// - An error of kind [`StoreErrorKind::Unavailable`] means that the outcome is unknown.
 pub trait IdempotencyStore: Send + Sync + 'static {
     /// The name of the store in logs and health, such as `redis`.
     fn name(&self) -> &'static str;
-    /// Returns `true` if other processes see the store. An idempotent command on a networked transport needs that.
+    /// Returns `true` if other processes share this store. Idempotent commands on a networked transport
+    /// require that.
     fn is_shared(&self) -> bool;
-    /// Claims a key, or tells how it stands.
+    /// Claims a key, or returns its current state.
     fn claim<'a>(&'a self, key: &'a ClaimKey, claim: Claim) -> BoxFuture<'a, Result<Claimed, StoreError>>;
-    /// Prolongs the lease. `false`: it is lost, stop working.
+    /// Renews the lease. Returns `false` if the lease is lost, in which case the caller must stop working.
     fn renew<'a>(
         &'a self,
         key: &'a ClaimKey,
         holder: ClaimHolder,
         lease: Duration,
     ) -> BoxFuture<'a, Result<bool, StoreError>>;
-    /// Stores the outcome and ends the claim. `false`: fenced, a newer claim exists.
+    /// Stores the outcome and ends the claim. Returns `false` if a newer claim exists.
     fn complete<'a>(
         &'a self,
         key: &'a ClaimKey,
@@ -86,33 +87,35 @@ pub trait IdempotencyStore: Send + Sync + 'static {
         outcome: StoredOutcome,
         retention: Duration,
     ) -> BoxFuture<'a, Result<bool, StoreError>>;
-    /// Gives the key back, so that the next claim may run at once. The first message id is remembered for this long or longer.
+    /// Releases the key, so that it can be claimed again immediately. The first message ID is kept for at
+    /// least the given time.
     fn release<'a>(
         &'a self,
         key: &'a ClaimKey,
         holder: ClaimHolder,
         remembered: Duration,
     ) -> BoxFuture<'a, Result<(), StoreError>>;
-    /// Returns when the record may have changed, or after `wait` at the latest. Early is fine, late is not.
+    /// Waits until the record may have changed, or for at most `wait`. It may return early, but never late.
     fn changed<'a>(&'a self, key: &'a ClaimKey, wait: Duration) -> BoxFuture<'a, ()>;
-    /// Makes one cheap round trip, for health.
+    /// Makes one cheap round trip as a health check.
     fn ping(&self) -> BoxFuture<'_, Result<(), StoreError>>;
-    /// The warning that the store will be kept from its work unless somebody acts, as a sentence with what to do.
+    /// Returns a warning, with its fix, if the store will stop working unless an operator acts.
     fn warning(&self) -> Option<String> {
         None
     }
 }
 
-/// Keeps small records that are replaced whole: how far a node's handlers have come, the steps of a handler, and who waits for an
-/// event.
+/// Stores small versioned records: checkpoints, workflow steps and event waiters. A record is always replaced
+/// as a whole.
 ///
 /// # Contract
-/// - `save` replaces the record if and only if its version is `expected` (`None`: there is none), and answers
-///   the new version. A differing version is [`StoreErrorKind::Conflict`]: another process writes this scope.
-/// - No version of a scope comes again, also when its record was removed.
-/// - A record is kept at least 30 days after its last write, unless it is removed.
+/// - `save` replaces the record if and only if its version is `expected`, and returns the new version. `None`
+///   expects that there is no record. A different version is a [`StoreErrorKind::Conflict`], which means that
+///   another process is writing this scope.
+/// - A scope's versions are never reused, even after its record is removed.
+/// - A record is kept for at least 30 days after its last write, unless it is removed.
 pub trait InboxStore: Send + Sync + 'static {
-    /// The record and its version.
+    /// Returns the record and its version.
     fn load<'a>(&'a self, scope: &'a str) -> BoxFuture<'a, Result<Option<(Bytes, u64)>, StoreError>>;
     /// Replaces the record.
     fn save<'a>(
@@ -121,21 +124,23 @@ pub trait InboxStore: Send + Sync + 'static {
         record: Bytes,
         expected: Option<u64>,
     ) -> BoxFuture<'a, Result<u64, StoreError>>;
-    /// Removes the record, whatever its version. Nothing happens when there is none.
+    /// Removes the record, regardless of its version. It does nothing if there is no record.
     fn remove<'a>(&'a self, scope: &'a str) -> BoxFuture<'a, Result<(), StoreError>>;
-    /// Returns `true` if the open transaction of a handler keeps all others from writing, as in SQLite. Who waits there to
-    /// save a checkpoint lets such a handler write it, with its own.
+    /// Returns `true` if a handler's open transaction blocks all other writers, as in SQLite.
+    ///
+    /// Pending checkpoints are then written in that handler's transaction.
     fn has_one_writer(&self) -> bool {
         false
     }
-    /// Returns `true` if the next node of a name may find the records of this one. Otherwise a node does not write down which
-    /// events it has handled: it has that in memory, for as long.
+    /// Returns `true` if the records survive a restart of the node.
+    ///
+    /// If they do not, the node keeps its checkpoint only in memory.
     fn outlives_node(&self) -> bool {
         true
     }
 }
 
-/// Names one record: who asks, and under which key. Both are bounded.
+/// Identifies a claim by its scope and key. Both have a limited length.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ClaimKey {
     /// Namespace and wire name, or namespace, group and handler. Letters, digits, `.`, `-`, `_` and `:`.
@@ -144,64 +149,65 @@ pub struct ClaimKey {
     pub key: String,
 }
 
-/// A wish to run something.
+/// A request to claim a key.
+#[doc(alias = "idempotency record")]
 #[derive(Debug, Clone, Copy)]
 pub struct Claim {
-    /// Made anew for each run, before the first call.
+    /// Identifies the attempt. It is generated once per attempt, before the first call.
     pub owner: Uuid,
-    /// The id of the message. The first claim's id is kept and handed to each later run.
+    /// The message's ID. The first claim's ID is stored and returned to every later attempt.
     pub message_id: Uuid,
-    /// Of the payload; another one under the same key is a mismatch.
+    /// The payload's fingerprint. A different fingerprint for the same key is a mismatch.
     pub fingerprint: u128,
-    /// The time for which the claim holds without renewal.
+    /// How long the claim stays valid without renewal.
     pub lease: Duration,
 }
 
 /// The holder of a claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClaimHolder {
-    /// The run.
+    /// The attempt that holds the claim.
     pub owner: Uuid,
-    /// Grows with each claim of the key.
+    /// The fencing token, which increases each time the key is claimed.
     pub fence: u64,
 }
 
-/// The state of a key.
+/// The result of claiming a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Claimed {
-    /// Run it.
+    /// The caller owns the key and should run the handler.
     Owned {
-        /// Goes with every effect: who has a lower one comes too late.
+        /// The fencing token. Writes with a lower token are stale.
         fence: u64,
         /// The message id of the first claim.
         message_id: Uuid,
-        /// 1 for the first run.
+        /// The attempt number, starting at 1.
         attempt: u32,
     },
-    /// The key ran; this was its outcome.
+    /// The key has already completed with this outcome.
     Done(StoredOutcome),
-    /// Somebody runs it, and the lease holds for this long.
+    /// Another attempt holds the lease.
     Busy {
-        /// Until another claim could succeed.
+        /// The time until the lease expires.
         remaining: Duration,
     },
-    /// The key was used with another payload.
+    /// The key was already used with a different payload.
     Mismatch,
 }
 
-/// The end of a run, as it is stored and replayed.
+/// The stored outcome of a completed claim, which is returned to duplicates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredOutcome {
-    /// True if it was refused.
+    /// True if the outcome is a rejection.
     pub rejected: bool,
-    /// The reply or the refusal as MessagePack, at most [`StoredOutcome::BYTES_MAX`] bytes.
+    /// The reply or rejection as MessagePack, at most [`StoredOutcome::BYTES_MAX`] bytes.
     pub answer: Bytes,
 }
 
 impl StoredOutcome {
-    /// The codec of stored answers.
+    /// The format of stored outcomes.
     pub const CODEC: Codec = Codec::MessagePack;
-    /// The largest answer that is stored.
+    /// The maximum size of a stored outcome.
     pub const BYTES_MAX: usize = 256 * 1024;
 }
 
@@ -212,32 +218,32 @@ pub struct StoreError {
     source: Option<BoxError>,
 }
 
-/// The kind of an error, for callers that branch on it.
+/// The kind of a [`StoreError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StoreErrorKind {
-    /// The store could not be reached in time: whether the call took effect is unknown.
+    /// The store did not respond in time. The call may or may not have taken effect.
     Unavailable,
-    /// Somebody else wrote in between.
+    /// A concurrent writer changed the record.
     Conflict,
-    /// The store holds something that is not ours, or refuses for good.
+    /// The store permanently rejected the operation, or holds data that Convoke did not write.
     Refused,
 }
 
 impl StoreError {
-    /// The store could not be reached, or did not answer in time.
+    /// Creates an error for a store that was unreachable or did not respond in time.
     pub fn unavailable(source: impl Into<BoxError>) -> Self {
         Self { kind: StoreErrorKind::Unavailable, source: Some(source.into()) }
     }
-    /// Another writer was faster.
+    /// Creates an error for a conflict with a concurrent writer.
     pub fn conflict() -> Self {
         Self { kind: StoreErrorKind::Conflict, source: None }
     }
-    /// The store answered, and the answer is no.
+    /// Creates an error for an operation that the store rejected.
     pub fn refused(source: impl Into<BoxError>) -> Self {
         Self { kind: StoreErrorKind::Refused, source: Some(source.into()) }
     }
-    /// The kind of the error, for callers that branch on it.
+    /// Returns the kind of this error.
     pub fn kind(&self) -> StoreErrorKind {
         self.kind
     }

@@ -23,63 +23,69 @@ use crate::{
 pub use catch_up::CatchUpRounds;
 pub use stream::{ResumePoint, StreamGap, StreamMark, StreamNotice};
 
-/// Carries messages between nodes. One value belongs to one node.
+/// Delivers messages between nodes. Each node has its own transport value.
 ///
 /// # Contract
-/// - No call waits beyond the deadline it is given, also while the broker is away.
-/// - `request` reaches one member of the queue group (or the named node) at most once per call. Its error says
-///   whether the message may have reached anybody.
-/// - `publish` returns when the broker has stored the message; a message whose id was stored within the
+/// - No call waits beyond its deadline, even if the broker is unavailable.
+/// - `request` reaches one member of the queue group, or the named node, at most once per call. Its error
+///   states whether the message may have been delivered.
+/// - `publish` returns once the broker has stored the message. A message whose ID was stored within the
 ///   duplicate window is not stored again.
-/// - A consumer calls [`Consume::consume`] in stream order and does not wait for the returned future before
-///   the next call, within its bound of messages in flight. What was not settled is delivered again, also after
-///   a crash, and before what is newer; what was settled behind it may then come again, too.
-/// - `open` refuses what is wrong for good, and returns while the broker is unreachable: connecting goes on in
-///   the background, and [`Transport::health`] tells.
+/// - A consumer calls [`Consume::consume`] in stream order. Up to its in-flight limit, it makes the next call
+///   without waiting for the previous future.
+/// - Unsettled messages are redelivered before newer ones, even after a crash. Later messages that were
+///   already settled may then be redelivered too.
+/// - `open` fails on a permanent error. If the broker is unreachable, it succeeds and keeps connecting in the
+///   background. [`Transport::health`] reports the state.
+#[doc(alias = "broker")]
 pub trait Transport: Any + Send + Sync {
-    /// The capability of the transport.
+    /// Returns the transport's name and capabilities.
     fn capability(&self) -> Capability;
-    /// Announces the node, refuses a second live node with its id, declares streams.
+    /// Registers the node and declares streams. It fails if another live node has the same ID.
     fn open<'a>(&'a self, node: &'a NodeIdentity) -> BoxFuture<'a, Result<(), TransportError>>;
-    /// Asks one node and waits for its answer.
+    /// Sends a request to one node and waits for its response.
     fn request(
         &self,
         message: Outgoing,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Response, TransportError>>;
-    /// Stores an event for everybody who handles it.
+    /// Stores an event for all its subscribers.
     fn publish(&self, message: Outgoing, deadline: Instant)
     -> BoxFuture<'_, Result<Receipt, TransportError>>;
-    /// Stores a command until one node of the service that handles it has settled it; handed over from `due` on,
-    /// at once without it. Refuses more than it may hold.
+    /// Stores a command until one node of the handling service has settled it.
+    ///
+    /// The command is delivered at `due`, or immediately if that is not set. The call fails if the queue is
+    /// full.
     fn enqueue(
         &self,
         message: Outgoing,
         due: Option<SystemTime>,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Receipt, TransportError>>;
-    /// Takes back an enqueued command that is not due yet. `false`: there is none of this id, or it was handed
-    /// over.
+    /// Cancels a delayed command. Returns `false` if the ID does not exist or the command was already
+    /// delivered.
     fn cancel(&self, id: Uuid, deadline: Instant) -> BoxFuture<'_, Result<bool, TransportError>>;
-    /// Keeps a message that no handler could handle, with what is known about it. Returns the number of the letter.
+    /// Stores a dead letter and returns its number.
     ///
-    /// The dead letter of any message that the transport delivered must fit, however large the message is. One that
-    /// [is unreadable](DeadLetter::is_unreadable) never evicts another: it fails with [`TransportErrorKind::NoRoom`].
+    /// The dead letter of any delivered message must fit, however large the message is. One that [is
+    /// unreadable](DeadLetter::is_unreadable) never evicts another. It fails with
+    /// [`TransportErrorKind::NoRoom`] instead.
     fn dead_letter(
         &self,
         letter: DeadLetter,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<u64, TransportError>>;
-    /// The dead letters, to look at and to replay. `None`: this transport keeps it out of reach.
+    /// Returns a handle for listing and replaying dead letters, or `None` if the transport does not support
+    /// that.
     fn dead_letters(&self) -> Option<Arc<dyn DeadLetters>> {
         None
     }
-    /// The place where messages wait behind a dead letter of their key. `None`: no handler may say `on_dead = "park"`.
+    /// Returns the store for parked messages. If this returns `None`, handlers cannot use `on_dead = "park"`.
     fn parking(&self) -> Option<Arc<dyn ParkingStore>> {
         None
     }
-    /// Asks the node of this id, past the queue groups: what one node asks another that leads. Reaches it at most once
-    /// per call.
+    /// Sends a request directly to the node with this ID, bypassing the queue groups. Followers use it to
+    /// reach the leader. The request is delivered at most once per call.
     fn request_node<'a>(
         &'a self,
         node: &'a str,
@@ -91,16 +97,18 @@ pub trait Transport: Any + Send + Sync {
             format!("this transport does not reach the node `{node}` by its id: give the app a forwarder");
         Box::pin(std::future::ready(Err(TransportError::new(TransportErrorKind::Refused, text))))
     }
-    /// Serves what [`request_node`](Self::request_node) sends to this node, whatever its name, until it leaves.
+    /// Serves all requests that [`request_node`](Self::request_node) sends to this node, until the node
+    /// leaves.
     fn serve_node(&self, serve: Arc<dyn Serve>) -> BoxFuture<'_, Result<(), TransportError>> {
         drop(serve);
         Box::pin(std::future::ready(Ok(())))
     }
-    /// Takes the inspector of this node, which answers when others ask all nodes of the service.
+    /// Receives this node's inspector, which replies to introspection queries from other nodes.
     fn inspected_by(&self, inspector: NodeInspector) {
         drop(inspector);
     }
-    /// Asks the other nodes of the service, and gathers what they answer until the deadline. Default: there are no others.
+    /// Queries the service's other nodes, and collects their replies until the deadline. By default it
+    /// returns no replies.
     fn ask_nodes(&self, question: NodeQuestion, deadline: Instant) -> BoxFuture<'_, Vec<NodeAnswer>> {
         let _ = (question, deadline);
         Box::pin(std::future::ready(Vec::new()))
@@ -136,16 +144,16 @@ pub trait Transport: Any + Send + Sync {
         spec: ConsumeSpec,
         consume: Arc<dyn Consume>,
     ) -> BoxFuture<'_, Result<(), TransportError>>;
-    /// Leaves all groups without losing a request, waits for what runs, hands back what did not start.
+    /// Leaves all groups without losing a request, waits for running handlers, and requeues messages that
+    /// have not started.
     fn leave(&self, deadline: Instant) -> BoxFuture<'_, LeaveReport>;
-    /// Sends what is buffered and ends the connection.
+    /// Flushes buffered data and closes the connection.
     fn close(&self, deadline: Instant) -> BoxFuture<'_, ()>;
-    /// Stops the intake at once and waits for nothing: the node was dropped.
+    /// Stops accepting messages immediately, without waiting. It is called when the node is dropped.
     fn abandon(&self);
     /// The health of the transport.
     fn health(&self) -> TransportHealth;
-    /// The warnings about what went wrong lately without keeping the node from its work, each as a sentence with what
-    /// to do.
+    /// Returns recent problems that did not stop the node from working, each with its fix.
     fn warnings(&self) -> Vec<String> {
         Vec::new()
     }
@@ -156,7 +164,7 @@ pub trait Transport: Any + Send + Sync {
     }
 }
 
-/// The capability of a transport.
+/// The name and capabilities of a transport.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Capability {
     /// The name of the transport in logs and health, such as `nats`.
@@ -172,11 +180,11 @@ pub struct NodeIdentity {
     pub namespace: String,
     /// The service, which names the queue groups.
     pub service: String,
-    /// Stable over restarts: durable consumers are named after it.
+    /// The node's ID. It is stable across restarts, because durable consumers are named after it.
     pub node: String,
 }
 
-/// A message on its way out.
+/// An outgoing message.
 #[derive(Debug, Clone)]
 pub struct Outgoing {
     /// The wire name of the message.
@@ -185,85 +193,89 @@ pub struct Outgoing {
     pub kind: MessageKind,
     /// The partition of its key, below [`PARTITIONS`], or [`PARTITION_UNKEYED`].
     pub partition: u8,
-    /// The content.
+    /// The payload.
     pub payload: Payload,
-    /// The envelope, which travels with the content.
+    /// The message's metadata.
     pub envelope: Envelope,
 }
 
-/// Number of partitions: keys are hashed onto so many subjects.
+/// The number of partitions. Keys are hashed to this many subjects.
 pub const PARTITIONS: u8 = 64;
 
-/// The partition of messages without a key: there is no order to keep, so they are not spread. A server that filters a
-/// stream looks at each of its subjects, and one costs less than 64.
+/// The partition of messages without a key.
+///
+/// They have no order to preserve, so they share one subject. That is cheaper for the server to filter than
+/// 64 subjects.
 pub const PARTITION_UNKEYED: u8 = 64;
 
-/// A message as it arrived.
+/// A received message.
 #[derive(Debug, Clone)]
 pub struct Incoming {
     /// The wire name of the message.
     pub name: Arc<str>,
-    /// The content.
+    /// The payload.
     pub payload: Payload,
-    /// The envelope that travelled with the content.
+    /// The message's metadata.
     pub envelope: Envelope,
-    /// The time at which the message arrived, before any queue of ours.
+    /// When the message arrived, before it entered any of Convoke's queues.
     pub received: Instant,
-    /// The place of the message in its stream. `None` for requests.
+    /// The message's position in its stream. `None` for requests.
     pub position: Option<Position>,
-    /// The time at which the stream stored the message, which for an enqueued command is when it was due.
+    /// When the stream stored the message. For an enqueued command, this is when it was due.
     pub stored: Option<SystemTime>,
 }
 
-/// The place of a message in a stream.
+/// The position of a message in a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Position {
-    /// Tells a stream from another one that was made in its place: its creation time in nanoseconds.
+    /// The stream's creation time in nanoseconds. It distinguishes a stream from a recreated one.
     pub epoch: u64,
-    /// Grows by one or more from message to message.
+    /// The sequence number. It increases with each message, and may have gaps.
     pub sequence: u64,
 }
 
-/// A stored message.
+/// The broker's confirmation that it stored a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Receipt {
     /// The number of the message in the stream.
     pub sequence: u64,
-    /// True if the message was there already.
+    /// True if the message was already stored.
     pub duplicate: bool,
 }
 
-/// The end of a request.
+/// The response to a request.
 #[derive(Debug)]
 pub enum Response {
-    /// With a reply.
+    /// The handler replied.
     Replied {
         /// The reply.
         payload: Payload,
-        /// True if it was stored by an earlier run.
+        /// True if this is the stored outcome of an earlier request.
         replayed: bool,
     },
-    /// With a refusal of the handler.
+    /// The handler rejected the request.
     Rejected {
-        /// The refusal.
+        /// The rejection.
         payload: Payload,
-        /// True if it was stored by an earlier run.
+        /// True if this is the stored outcome of an earlier request.
         replayed: bool,
     },
-    /// Otherwise.
+    /// The request failed.
     Failed(DeliveryError),
 }
 
 /// Handles requests that a transport received.
 pub trait Serve: Any + Send + Sync {
-    /// Handles one request. Never waits in a queue of unbounded length: answers `Overloaded` instead.
-    /// The transport may poll the future in its receiving loop once and move it to a task when it is not ready.
+    /// Handles one request. If the handler's queue is full, it returns `Overloaded` instead of waiting.
+    ///
+    /// The transport may poll the future once in its receive loop, and move it to a task if it is not ready.
     fn serve(&self, incoming: Incoming) -> BoxFuture<'static, Response>;
 }
 
 /// Handles events that a transport received.
 pub trait Consume: Send + Sync + 'static {
-    /// Handles one event: every local handler, with its retries. Order is taken from the order of the calls.
+    /// Runs every local handler for one event, including retries. The order of the calls determines the order
+    /// of events.
     fn consume(&self, incoming: Incoming) -> BoxFuture<'static, Settled>;
     /// Handles one event as [`consume`](Self::consume) does, but does not wait for the node's checkpoint. Acknowledge
     /// the event only after a [`save_checkpoint`](Self::save_checkpoint), called after this future ended, returns [`Settled::Done`].
@@ -271,25 +283,27 @@ pub trait Consume: Send + Sync + 'static {
     fn consume_before_checkpoint(&self, incoming: Incoming) -> BoxFuture<'static, Settled> {
         self.consume(incoming)
     }
-    /// Saves the node's checkpoint with all events that are handled by now. [`Settled::HandBack`]: it was not saved.
+    /// Saves the node's checkpoint, including all events handled so far. Returns [`Settled::HandBack`] if it
+    /// was not saved.
     fn save_checkpoint(&self) -> BoxFuture<'static, Settled> {
         Box::pin(std::future::ready(Settled::Done))
     }
-    /// Handles a dead letter that comes back, by the handler it names. The message is as it was when it was dead-lettered,
-    /// its position included.
+    /// Runs the named handler for a replayed dead letter. The message, including its position, is the same as
+    /// when it was dead-lettered.
     fn replay(&self, incoming: Incoming, replay: Replay) -> BoxFuture<'static, Settled> {
         drop(replay);
         self.consume(incoming)
     }
-    /// The stream has dropped its beginning: a view that is fed from it lacks what was published before.
+    /// Reports that the stream has discarded its oldest events, so a view lacks events published before this
+    /// time.
     fn begins_at(&self, oldest: SystemTime) {
         let _ = oldest;
     }
-    /// The stream of this epoch has nothing for the consumer at these places, which lie between two events that it was handed.
+    /// Reports that these stream positions, between two delivered events, hold nothing for the consumer.
     fn passed_over(&self, epoch: u64, places: RangeInclusive<u64>) {
         let _ = (epoch, places);
     }
-    /// All events that were stored when the consumer started have been handled.
+    /// Reports that all events stored before the consumer started have been handled.
     fn caught_up(&self) {}
     /// Returns the point from which the node's checkpoint says to continue, or `None` if there is no checkpoint.
     ///
@@ -308,12 +322,14 @@ pub trait Consume: Send + Sync + 'static {
     }
 }
 
-/// The way in which a consumed event is settled.
+/// How the transport should settle a consumed event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Settled {
-    /// Every handler is done with it, or it lies with the dead letters.
+    /// Acknowledge the event. Every handler has handled or dead-lettered it.
+    #[doc(alias = "ack")]
     Done,
-    /// Not handled: give it to a node that can, now.
+    /// The event was not handled. Requeue it immediately for a node that can handle it.
+    #[doc(alias = "nack", alias = "requeue")]
     HandBack,
 }
 
@@ -324,44 +340,46 @@ pub struct ServeSpec {
     pub name: &'static str,
     /// A command or a query.
     pub kind: MessageKind,
-    /// Requests that may lie between the socket and the handler before the node answers `Overloaded`.
+    /// The maximum number of requests queued between the socket and the handler. Further requests fail with
+    /// `Overloaded`.
     pub queue_max: usize,
 }
 
 /// A consumer to start.
 #[derive(Debug, Clone)]
 pub struct ConsumeSpec {
-    /// Says which nodes get each event.
+    /// Determines which nodes receive each event.
     pub subscription: Subscription,
-    /// The wire names it wants.
+    /// The wire names to subscribe to.
     pub names: Vec<&'static str>,
-    /// Events handed to [`Consume`] and not settled yet. For enqueued commands, the limit applies to each name.
+    /// The maximum number of unsettled events passed to [`Consume`]. For enqueued commands, the limit applies
+    /// to each wire name.
     pub in_flight_max: usize,
 }
 
-/// A subscription to a stream: says which nodes get each event, or each enqueued command.
+/// Determines which nodes receive each event or enqueued command.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Subscription {
-    /// This node, also what was published while it was down.
+    /// This node receives every event, including those published while it was down.
     Node,
     /// The event goes to one node of a group.
     Group(String),
-    /// This node, everything the stream holds, at every start.
+    /// This node receives every event in the stream, at every start.
     View,
     /// The command goes to one node that has its handler, in any service, and is removed when it is settled.
     Jobs,
 }
 
-/// The fate of the work in hand when a node left.
+/// A summary of the in-flight work during a shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LeaveReport {
     /// Requests and events that were finished.
     pub finished: u64,
-    /// Events given back for another node, or for this one later.
+    /// Events that were requeued for another node, or for this node's next start.
     pub handed_back: u64,
-    /// Requests and events that the deadline cut off.
+    /// Requests and events that were cancelled at the deadline.
     pub lost: u64,
-    /// Messages that the service's outbox still holds, for its other nodes or for this one later. None is lost.
+    /// Messages still in the service's outbox. Another node, or this node after a restart, will publish them.
     pub waiting: u64,
 }
 
@@ -370,12 +388,12 @@ pub struct LeaveReport {
 pub enum TransportHealth {
     /// Connected, declared and consuming.
     Up,
-    /// Requests are carried, and nothing may be stored now: it comes back by itself. What is wrong, as a sentence. A
-    /// node whose outbox keeps what it publishes goes on.
+    /// Requests work, but the broker temporarily cannot store messages. A node with an outbox keeps working.
+    /// The string describes the problem.
     Degraded(String),
-    /// Not now; it comes back by itself. What to do, as a sentence.
+    /// The transport is temporarily unavailable. The string describes the problem and its fix.
     Down(String),
-    /// For good: the node should end with this sentence.
+    /// The transport has failed permanently. The node should stop with this message.
     Failed(String),
 }
 
@@ -386,32 +404,32 @@ pub struct TransportError {
     source: Option<BoxError>,
 }
 
-/// The kind of an error, for callers that branch on it.
+/// The kind of a [`TransportError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TransportErrorKind {
-    /// Nobody serves the subject. The message reached nobody.
+    /// No node serves the subject. The message was not delivered.
     NoHandler,
-    /// The broker is away. The message reached nobody.
+    /// The broker is unavailable. The message was not delivered.
     Unavailable,
-    /// The connection broke after the message was written: it may have arrived.
+    /// The connection was lost after the message was written. It may have been delivered.
     Disconnected,
-    /// No answer in time: it may have arrived.
+    /// No response arrived in time. The message may have been delivered.
     TimedOut,
-    /// The message is larger than the transport takes. It reached nobody.
+    /// The message exceeds the transport's size limit. It was not delivered.
     TooLarge,
-    /// The configuration is wrong for good: credentials, versions, names, limits.
+    /// A permanent configuration error, such as bad credentials, versions, names or limits.
     Refused,
     /// The dead letter of an unreadable message was not stored, because the remaining room is reserved for handlers.
     NoRoom,
 }
 
 impl TransportError {
-    /// An error of a kind, with the text or error behind it.
+    /// Creates an error of this kind from a string or an underlying error.
     pub fn new(kind: TransportErrorKind, source: impl Into<BoxError>) -> Self {
         Self { kind, source: Some(source.into()) }
     }
-    /// The kind of the error, for callers that branch on it.
+    /// Returns the kind of this error.
     pub fn kind(&self) -> TransportErrorKind {
         self.kind
     }
@@ -451,7 +469,8 @@ impl std::error::Error for TransportError {
     }
 }
 
-/// The partition of a key. The same on every node and in every version: FNV-1a, modulo [`PARTITIONS`].
+/// Returns the partition of a key: its FNV-1a hash modulo [`PARTITIONS`]. The result is the same on every
+/// node and in every version.
 ///
 /// ```
 /// assert_eq!(convoke_core::backend::transport::partition_of("order-17"), convoke_core::backend::transport::partition_of("order-17"));

@@ -16,10 +16,11 @@ use crate::pool::{RedisOperation, WatchedConnection};
 pub(crate) use rights::missing;
 use server::{CheckedServer, SETTINGS};
 
-/// Compares a server with what nodes of this configuration need, and changes nothing. What is fine is told as well.
+/// Checks a Redis server against this configuration, without changing anything. The result also includes the
+/// checks that passed.
 ///
 /// # Errors
-/// When the configuration cannot work, or no server can be asked.
+/// Returns an error if the configuration is invalid or no server can be queried.
 pub async fn check(config: &Config) -> Result<Vec<Finding>, Error> {
     config.validate()?;
     let keys = StoreKeys::new(&config.key_prefix, config.partitions);

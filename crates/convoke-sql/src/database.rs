@@ -21,8 +21,8 @@ use crate::{
 /// The longest time that handlers queue for SQLite's only writer, and the stores for a connection of their own.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A database that keeps the records of nodes: [`Postgres`](sqlx::Postgres) with the feature `postgres`,
-/// [`Sqlite`](sqlx::Sqlite) with the feature `sqlite`.
+/// A supported database: [`Postgres`](sqlx::Postgres) with the `postgres` feature, or
+/// [`Sqlite`](sqlx::Sqlite) with the `sqlite` feature.
 #[diagnostic::on_unimplemented(
     message = "Convoke has no stores on `{Self}`",
     note = "`sqlx::Postgres` is one with the feature `postgres`, and `sqlx::Sqlite` with the feature `sqlite`"

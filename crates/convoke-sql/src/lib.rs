@@ -1,4 +1,7 @@
-//! Convoke on Postgres and SQLite: a handler's rows, its outcome and its events are committed in one transaction.
+//! Postgres and SQLite stores with a transactional outbox. A handler's rows, outcome and events are committed
+//! in one transaction.
+//!
+//! Enable the `postgres` or `sqlite` feature of `convoke` and use this crate as `convoke::sql`.
 //!
 //! ```no_run
 //! # #[cfg(feature = "postgres")]
@@ -9,13 +12,13 @@
 //! let pool = PgPool::connect("postgres://127.0.0.1/orders").await?;
 //! Stores::migrate(&pool).await?;
 //! let stores = Stores::connect(&pool).await?;
-//! let for_the_app: convoke_core::Stores = stores.clone().into();
+//! let app = convoke_core::App::new("orders").stores(stores.clone()).state(stores);
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! A handler that takes a [`Tx`] writes in the transaction that commits its outcome. The features `postgres` and `sqlite`
-//! choose the databases.
+//! [`Stores`] creates the tables and connects. A handler that takes a [`Tx`] argument writes in the
+//! transaction that commits its outcome.
 
 mod check;
 mod claims;

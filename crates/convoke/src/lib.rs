@@ -1,8 +1,103 @@
-//! Services that talk through messages: *call one node, or call them all*.
+//! Convoke is a framework for message-driven services (CQRS) on NATS.
 //!
-//! A **command** is handled once, by one of the nodes that can. A **query** reads, from any node. An **event**
-//! reaches every node. Without anything else an app runs in one process; with a transport from `convoke::nats`
-//! (feature `nats`) and stores from `convoke::redis` (feature `redis`) the same app runs on many nodes.
+//! You write typed handlers for commands, queries and events. Convoke provides routing, retries, idempotency,
+//! a transactional outbox and dead letters. The same code runs in one process without any server, or on many
+//! nodes.
+//!
+//! - A [**command**](trait@Command) changes state. One node handles it and replies.
+//! - A [**query**](trait@Query) reads state. Any node that has its handler can reply.
+//! - An [**event**](trait@Event) records that something happened. It is delivered at least once to every
+//!   node, or to one node of each consumer group.
+//!
+//! # Example
+//!
+//! ```no_run
+//! use convoke::{App, Command, Context, Event, Handled, Outcome, Rejection, handler};
+//! use serde::{Deserialize, Serialize};
+//!
+//! #[derive(Clone, Serialize, Deserialize, Command)]
+//! #[command(name = "orders.place.v1", reply = u32, error = Rejection, idempotent)]
+//! struct PlaceOrder { quantity: u32 }
+//!
+//! #[derive(Clone, Serialize, Deserialize, Event)]
+//! #[event(name = "orders.placed.v1")]
+//! struct OrderPlaced { cents: u32 }
+//!
+//! #[handler]
+//! async fn place(order: PlaceOrder, cx: &Context) -> Outcome<PlaceOrder> {
+//!     if !(1..=100).contains(&order.quantity) {
+//!         Err(Rejection::new("order.quantity", "order between 1 and 100 items"))?;
+//!     }
+//!     let cents = order.quantity * 450;
+//!     cx.publish(OrderPlaced { cents }); // published only if this handler succeeds
+//!     Ok(cents)
+//! }
+//!
+//! // One node of the group handles each event.
+//! #[handler(group = "billing")]
+//! async fn bill(event: OrderPlaced) -> Handled {
+//!     println!("billing {} cents", event.cents);
+//!     Ok(())
+//! }
+//!
+//! #[tokio::main]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let node = App::new("orders").discover().start().await?;
+//!     let mediator = node.mediator();
+//!     let cents = mediator.send(PlaceOrder { quantity: 2 }).idempotency_key("cart-17").await?;
+//!     assert_eq!(cents, 900);
+//!     node.stop().await;
+//!     Ok(())
+//! }
+//! ```
+//!
+//! This program needs no server. With the `run` feature, `convoke::run(app).await` turns an app into a
+//! complete service with HTTP, a dashboard, metrics and graceful shutdown. Set `NATS_URL` to run that service
+//! on several nodes.
+//!
+//! # Capabilities
+//!
+//! The last column names the page of the manual, which is in the repository's `docs` directory.
+//!
+//! | To | Use | Manual |
+//! |---|---|---|
+//! | Define messages | [`Command`](macro@Command), [`Query`](macro@Query), [`Event`](macro@Event) | `guides/messages.md` |
+//! | Write handlers | [`handler`](macro@handler), [`Service`](macro@Service), [`State`], [`Context`] | `guides/handlers.md` |
+//! | Build and run a service | [`App`], [`Config`], [`Node`] | `start/tutorial.md` |
+//! | Send, query and publish | [`Mediator`] | `guides/messages.md` |
+//! | Handle errors and retry with backoff | [`Rejection`], [`Failure`], [`SendError`], [`behavior::Retry`] | `guides/errors.md` |
+//! | Inspect and replay dead letters | [`dead_letter`] | `guides/errors.md` |
+//! | Deduplicate commands | [`Call::idempotency_key`](request::Call::idempotency_key), [`Context::id`] | `guides/idempotency.md` |
+//! | Use consumer groups and projections | The `group` and `view` options of [`handler`](macro@handler) | `guides/events.md` |
+//! | Run background jobs | [`Mediator::enqueue`] | `guides/jobs.md` |
+//! | Run handlers on a schedule | [`Tick`] | `guides/schedules.md` |
+//! | Write long-running workflows | [`Context::call`], [`Context::once`], [`Context::wait`] | `guides/workflows.md` |
+//! | Use a transactional outbox | [`Context::publish`], `sql::Tx`, `redis::Commit` | `guides/outbox.md` |
+//! | Serve HTTP and OpenAPI | The `http` module, [`Problem`] | `guides/http.md` |
+//! | Write middleware | [`behavior::Behavior`], [`App::layer`] | `guides/middleware.md` |
+//! | Elect a leader, with fencing tokens | [`App::cluster`], [`Singleton`], [`Fence`] | `guides/leader-election.md` |
+//! | Replicate data and take locks | The `cluster` module | `guides/key-value-and-locks.md` |
+//! | Shut down gracefully | [`Node::run_until`], [`signal`] | `operations/deployment.md` |
+//! | Test a service | The `convoke-testing` crate | `guides/testing.md` |
+//! | Add a transport or store | [`backend`] | `guides/custom-backends.md` |
+//!
+//! # Cargo features
+//!
+//! No feature is enabled by default. Most services need only `run`.
+//!
+//! | Feature | Adds |
+//! |---|---|
+//! | `run` | `run` and `Settings`: a complete service in one call. Implies `dashboard`, `nats`, `redis`, `telemetry` and `figment`. |
+//! | `nats` | The `nats` module: the NATS transport, stores and leader lease |
+//! | `redis` | The `redis` module: Redis stores with an outbox |
+//! | `postgres`, `sqlite` | The `sql` module: SQL stores with an outbox and handler transactions |
+//! | `axum` | The `http` module: routes, problem+json, health checks and a hardened server |
+//! | `dashboard` | `http::dashboard`: the web dashboard. Implies `axum`. |
+//! | `cluster` | The `cluster` module: embedded Raft with locks and a key-value store |
+//! | `telemetry` | The `telemetry` module: setup of logs, traces and metrics |
+//! | `schemars` | JSON schemas of messages, for OpenAPI, AsyncAPI and contract checks |
+//! | `garde` | Message validation with `garde`: `#[command(.., validate)]` |
+//! | `figment` | The `config_file` module: TOML parsing whose errors never show values |
 
 pub use convoke_core::*;
 pub use convoke_macros::{Command, Event, Query, Service, handler, handlers};
@@ -33,10 +128,12 @@ pub use settings::Settings;
 #[doc(hidden)]
 pub use convoke_core::__private;
 
-/// Waits for Ctrl-C or SIGTERM: what `Node::run_until` takes. From this call on neither ends the process by itself.
+/// Waits for Ctrl-C or SIGTERM. Pass it to `Node::run_until` for a graceful shutdown.
+///
+/// After this call, neither signal terminates the process by itself.
 ///
 /// # Panics
-/// Outside of a Tokio runtime, and when the process may not install signal handlers.
+/// Panics outside a Tokio runtime, or if the process cannot install signal handlers.
 #[cfg(unix)]
 pub fn signal() -> impl Future<Output = ()> + Send {
     use tokio::signal::unix::{SignalKind, signal};
@@ -50,10 +147,10 @@ pub fn signal() -> impl Future<Output = ()> + Send {
     }
 }
 
-/// Waits for Ctrl-C: what `Node::run_until` takes.
+/// Waits for Ctrl-C. Pass it to `Node::run_until` for a graceful shutdown.
 ///
 /// # Panics
-/// When the process may not install signal handlers.
+/// Panics if the process cannot install signal handlers.
 #[cfg(not(unix))]
 pub async fn signal() {
     tokio::signal::ctrl_c().await.expect("the process may handle Ctrl-C");

@@ -16,10 +16,10 @@ use serde::de::DeserializeOwned;
 use super::field;
 use crate::ProblemDetails;
 
-/// The body of a request, read as JSON or MessagePack by its content type, within the node's limits.
+/// An extractor that decodes the request body as JSON or MessagePack, within the node's limits.
 ///
-/// For the functions given to [`command_with`](crate::command_with), in the last place. Unlike [`axum::Json`] it
-/// is refused with problem+json that names the field.
+/// Use it as the last argument of a function passed to [`command_with`](crate::command_with). Unlike
+/// [`axum::Json`], it reports errors as problem+json and names the invalid field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Content<T>(pub T);
 

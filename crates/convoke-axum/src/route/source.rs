@@ -8,15 +8,15 @@ use convoke_core::{
 use super::content::{decode, decode_and_keep};
 use super::field;
 
-/// The source of the message of a [`Route`](crate::Route).
+/// The part of a request from which a [`Route`](crate::Route) builds its message.
 ///
-/// `Via` is what tells apart the ways to extract, as in axum's own handlers.
+/// `Via` distinguishes the ways to extract, as in axum's own handlers.
 #[diagnostic::on_unimplemented(
     message = "`{M}` cannot be made from a request this way",
     note = "every argument of the function is an axum extractor, and only the last one may read the body"
 )]
 pub trait Source<M, S, Via>: Clone + Send + Sync + 'static {
-    /// Makes the message, or the answer that says why not.
+    /// Builds the message, or returns an error response.
     fn message(
         self,
         request: Request,
@@ -37,11 +37,11 @@ pub trait Source<M, S, Via>: Clone + Send + Sync + 'static {
     }
 }
 
-/// The body is the message.
+/// A message source that decodes the request body.
 #[derive(Debug, Clone, Copy)]
 pub struct FromBody;
 
-/// The query string is the message.
+/// A message source that parses the query string.
 #[derive(Debug, Clone, Copy)]
 pub struct FromQuery;
 

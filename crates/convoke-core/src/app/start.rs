@@ -28,7 +28,7 @@ use crate::{
     singleton::{self, SingletonTask},
 };
 
-/// An app whose wiring is sound. It has not connected to anything yet.
+/// An app that passed the wiring checks and has not connected yet.
 pub struct Built {
     pub(super) identity: NodeIdentity,
     pub(super) config: Config,
@@ -47,14 +47,15 @@ pub struct Built {
 }
 
 impl Built {
-    /// Lists the handlers, a line each: kind, wire name, handler, who runs it, where it stands.
+    /// Returns one line per handler: its kind, wire name, handler name, the nodes that run it, and its source
+    /// location.
     pub fn catalogue(&self) -> Vec<String> {
         let mut lines: Vec<_> = self.registered.iter().map(|h| line(&h.info)).collect();
         lines.sort();
         lines
     }
 
-    /// Describes the service for people and programs.
+    /// Returns a description of the service.
     pub fn describe(&self) -> Description {
         let singletons = self.leading.as_ref().map_or_else(Vec::new, |leading| leading.singletons.names());
         Description::of(&self.identity, self.registered.iter().map(|handler| &handler.info), singletons)
@@ -75,10 +76,12 @@ impl Built {
         self.catalogue().iter().for_each(|line| debug!(node, "handles {line}"));
     }
 
-    /// Connects, declares, serves and consumes.
+    /// Connects, declares streams and starts handling messages.
+    ///
+    /// If the broker is unreachable, the node still starts. It becomes ready once it has connected.
     ///
     /// # Errors
-    /// What is wrong for good. A broker that is not there yet is not: the node starts, and is not ready.
+    /// Returns an error for a permanent problem, such as rejected credentials.
     pub async fn start(self) -> Result<Node, Error> {
         self.started().await
     }

@@ -8,10 +8,10 @@ use crate::BoxError;
 /// The longest part of a parser's own message that is kept. It may quote the payload, which a stranger chose.
 const DETAIL_BYTES_MAX: usize = 256;
 
-/// A payload could not be written or read.
+/// An error from encoding or decoding a payload.
 ///
-/// The text says which limit was exceeded, or where and why the payload is wrong. It may quote a little of the
-/// payload, so it belongs into an answer to the sender rather than into a log.
+/// The message names the exceeded limit, or the position and cause of the problem. It may quote part of the
+/// payload, so return it to the sender instead of logging it.
 #[derive(Debug)]
 pub struct CodecError {
     kind: CodecErrorKind,
@@ -19,28 +19,28 @@ pub struct CodecError {
     source: Option<BoxError>,
 }
 
-/// The kind of an error, for callers that branch on it.
+/// The kind of a [`CodecError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum CodecErrorKind {
     /// The payload is longer than allowed.
     TooLarge,
-    /// The payload nests deeper than allowed.
+    /// The payload is nested more deeply than allowed.
     TooDeep,
     /// The payload holds more values than allowed.
     TooManyItems,
-    /// The payload ends inside a value, or declares more than it holds.
+    /// The payload ends inside a value, or declares more data than it contains.
     Truncated,
-    /// Bytes follow the value.
+    /// There are extra bytes after the value.
     Trailing,
-    /// The payload is not of this format, or not of this type.
+    /// The payload does not match the format or the type.
     Malformed,
-    /// The value could not be written.
+    /// The value could not be encoded.
     Encode,
 }
 
 impl CodecError {
-    /// The kind of the error, for callers that branch on it.
+    /// Returns the kind of this error.
     pub fn kind(&self) -> CodecErrorKind {
         self.kind
     }

@@ -7,14 +7,14 @@ use super::msgpack::{ChildCount, EMPTY_ARRAY, head};
 /// Room for the canonical form of most payloads, which is the head of a map and a sum.
 const WRITTEN_BYTES_HINT: usize = 64;
 
-/// Hashes the content of a MessagePack payload under a message's wire name.
+/// Hashes a MessagePack payload together with the message's wire name.
 ///
-/// The order of a map's entries does not matter, so a `HashMap` that is encoded twice has one fingerprint. All else
-/// does, the order of an array included: a command's hash sets are sorted when it is encoded. A payload
-/// that is not one complete MessagePack value is hashed byte by byte.
+/// The order of map entries is ignored, so a `HashMap` always has the same fingerprint. Array order is
+/// significant, so a message's hash sets are sorted when it is encoded. A payload that is not one complete
+/// MessagePack value is hashed as raw bytes.
 ///
-/// One pass without recursion, which takes at most a few times the payload's size. The hash finds mistakes; it does
-/// not resist somebody who searches for two payloads with one fingerprint.
+/// Hashing is a single pass without recursion, and uses at most a few times the payload's size in memory. The
+/// hash detects mistakes. It does not resist deliberate collisions.
 pub fn fingerprint(name: &str, msgpack: &[u8]) -> u128 {
     // Both names and payloads vary in length, so the name is a seed rather than a prefix.
     let seed = xxh3_64(name.as_bytes());

@@ -2,11 +2,12 @@
 
 use serde::Deserialize;
 
-/// The limits of a payload, beyond which it is refused unread.
+/// Limits on a payload. A payload that exceeds them is rejected before it is decoded.
 ///
-/// Together they bound the memory of decoding. Whatever the payload declares, `T` is only built from values that are
-/// really there: no more of them than [`items_max`](Self::items_max), where a blob is one but may be read as a list
-/// of its bytes, and no more bytes than [`payload_bytes_max`](Self::payload_bytes_max).
+/// The limits bound the memory used for decoding, regardless of the lengths that a payload declares. A `T` is
+/// built from at most [`items_max`](Self::items_max) values and
+/// [`payload_bytes_max`](Self::payload_bytes_max) bytes. A binary blob counts as one value, even if it is
+/// decoded as a list of bytes.
 ///
 /// ```
 /// let limits = convoke_core::codec::Limits::default().payload_bytes_max(64 * 1024).depth_max(16);
@@ -16,19 +17,20 @@ use serde::Deserialize;
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Limits {
-    /// Length of the payload. Default: 1 MiB.
+    /// The maximum payload size in bytes. Default: 1 MiB.
     pub payload_bytes_max: usize,
-    /// Arrays and maps inside each other. Above [`DEPTH_CEILING`](Self::DEPTH_CEILING) it counts as the ceiling.
+    /// The maximum nesting depth of arrays and maps, capped at [`DEPTH_CEILING`](Self::DEPTH_CEILING).
     /// Default: 64.
     pub depth_max: usize,
-    /// Values in total: arrays, maps, and what is in them, keys included. Default: 1 000 000.
+    /// The maximum number of values, counting arrays, maps, their elements and their keys. Default: 1 000
+    /// 000.
     pub items_max: usize,
 }
 
 impl Limits {
-    /// The deepest nesting ever read, whatever [`depth_max`](Self::depth_max) says.
+    /// The upper bound on [`depth_max`](Self::depth_max).
     ///
-    /// Decoding recurses, and this deep it is safe on a worker's stack of 2 MiB. JSON parsing ends here too.
+    /// Decoding is recursive, and this depth is safe on a 2 MiB stack. The JSON parser has the same limit.
     pub const DEPTH_CEILING: usize = 127;
 
     /// For payloads that this process has just encoded.

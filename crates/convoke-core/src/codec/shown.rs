@@ -10,13 +10,14 @@ pub(super) use readable::ReadableValue;
 
 use crate::{Codec, Limits, Payload};
 
-/// The content of a message, for reading.
+/// A payload converted for display.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ShownPayload {
-    /// As JSON for people: ids are UUIDs and other bytes base64. A replay sends the stored message, never this.
+    /// The payload as JSON, with IDs as UUIDs and other bytes as base64. A replay sends the stored message,
+    /// not this form.
     Payload(Value),
-    /// In base64, when it cannot be read.
+    /// The payload as base64, if it cannot be decoded.
     PayloadBase64(String),
 }
 
@@ -30,7 +31,7 @@ impl fmt::Display for ShownPayload {
 }
 
 impl ShownPayload {
-    /// The content in a readable form. `None`: it was never encoded, and cannot be.
+    /// Converts a payload for display. Returns `None` if it is an in-process value that cannot be encoded.
     pub fn of(payload: &Payload) -> Option<Self> {
         let (codec, bytes) = payload.encoded(Codec::default()).ok()?;
         // the nodes may have wider limits than the default, and the message is here already

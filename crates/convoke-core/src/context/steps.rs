@@ -107,7 +107,7 @@ impl RunSteps {
     }
 }
 
-/// A command as a step of a handler; await it. See [`Context::call`].
+/// A workflow step that sends a command when you await it. See [`Context::call`].
 #[must_use = "nothing is sent until it is awaited"]
 pub struct Step<'a, C> {
     cx: &'a Context,
@@ -117,14 +117,16 @@ pub struct Step<'a, C> {
 }
 
 impl<C: Command> Step<'_, C> {
-    /// The name of the step, instead of the command's name and a number. Calls of one command need names of their own when their
-    /// order may change, as in a loop over a `HashMap`.
+    /// Names the step. Default: the command's name and a sequence number.
+    ///
+    /// Name the steps if calls of the same command can change order between attempts, as in a loop over a
+    /// `HashMap`.
     pub fn named(mut self, name: impl Into<String>) -> Self {
         self.name = name.into();
         self
     }
 
-    /// The longest time that this run waits for the answer. Default: the configuration's `request_timeout`.
+    /// Sets how long this attempt waits for the reply. Default: the configuration's `request_timeout`.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
         self
@@ -183,23 +185,26 @@ impl<C> fmt::Debug for Step<'_, C> {
 }
 
 impl Context {
-    /// Sends an idempotent command as a step of this handler. It runs once, and each run of the handler for this message gets
-    /// the same answer: a reply or a refusal.
+    /// Sends an idempotent command as a workflow step.
     ///
-    /// When there is no answer, `?` ends this run as a fault, and the next one asks again under the same key. What is sent
-    /// follows from the message and from earlier steps alone: a new UUID or the time is another content in the next run, which
-    /// is refused.
+    /// The command runs once. Every attempt of this handler for the same message gets the same reply or
+    /// rejection. If there is no result, `?` ends the attempt with a fault, and the next attempt resends the
+    /// command with the same key.
+    ///
+    /// Build the command only from the message and from earlier steps. A new UUID or timestamp would change
+    /// the payload in the next attempt, and the step would fail.
     ///
     /// ```
     /// # use convoke_core::{Command, Context, Fault, Rejection, wiring::Idempotent};
     /// # async fn handler<Charge: Idempotent<Reply = u32, Error = Rejection>>(cx: &Context, charge: Charge) -> Result<(), Fault> {
     /// match cx.call(charge).await? {
     ///     Ok(payment) => println!("paid by {payment}"),
-    ///     Err(refusal) => println!("the card was declined: {refusal}"),
+    ///     Err(rejection) => println!("the card was declined: {rejection}"),
     /// }
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias = "workflow", alias = "saga", alias = "activity")]
     pub fn call<C: Idempotent>(&self, command: C) -> Step<'_, C> {
         let mut calls = self.steps().calls.lock();
         let number = calls.entry(C::NAME).or_default();
@@ -207,13 +212,17 @@ impl Context {
         Step { cx: self, command, name: format!("{}#{number}", C::NAME), timeout: None }
     }
 
-    /// Does something else as a step of this handler, such as a request to another company. Each name stands for one step per
-    /// message: in a loop, put the item into the name. When the step came to its end, each later run gets the same value. When the
-    /// node dies before that, the step begins again: so it is handed an id that is equal in all runs, for services that take an
-    /// idempotency key.
+    /// Runs any operation as a workflow step, such as a request to an external API.
+    ///
+    /// Once the step has finished, later attempts get its stored value. If the node dies before then, the
+    /// step runs again. The closure therefore receives an ID that is the same in every attempt, which you can
+    /// use as an idempotency key.
+    ///
+    /// A name identifies one step per message. In a loop, include the item in the name.
     ///
     /// # Errors
-    /// A fault when the step fails, or when its value cannot be stored.
+    /// Returns a fault if the step fails or its value cannot be stored.
+    #[doc(alias = "side effect")]
     pub async fn once<T, E, F>(&self, name: &str, step: impl FnOnce(Uuid) -> F) -> Result<T, Fault>
     where
         T: Serialize + DeserializeOwned,

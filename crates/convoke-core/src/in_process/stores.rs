@@ -21,10 +21,10 @@ use crate::{
 /// The time for which an inbox record is kept after its last write.
 const INBOX_RETENTION: Duration = Duration::from_hours(60 * 24);
 
-/// Stores within this process. They see nothing of other processes, and forget everything with this one.
+/// In-memory stores. Other processes cannot see them, and they are lost when the process exits.
 ///
-/// They keep a million claims; each idempotent command makes one, which is kept for the configuration's `retention`.
-/// From 80 % on they say so in the log and in the node's health.
+/// They hold up to a million claims. Each idempotent command creates one, which is kept for the
+/// configuration's `retention`. At 80 % of the limit, a warning appears in the log and in the node's health.
 #[derive(Debug, Default)]
 pub struct InProcessStores {
     state: Mutex<StoresState>,
@@ -33,7 +33,7 @@ pub struct InProcessStores {
     of_one_node: bool,
 }
 
-/// Stores within this process, for one app or several.
+/// Creates in-memory stores, which one or more apps can share.
 pub fn stores_in_process() -> Stores {
     Stores::of(InProcessStores::default())
 }
@@ -62,15 +62,15 @@ struct InboxRecord {
 }
 
 impl InProcessStores {
-    /// Sets the number of claims that are kept; when all are in use, idempotent commands are refused until one expires.
-    /// At least 1. Default: 1,000,000.
+    /// Sets the maximum number of claims. At the limit, idempotent commands fail until a claim expires. At
+    /// least 1. Default: 1,000,000.
     #[must_use]
     pub fn claims_max(mut self, most: usize) -> Self {
         self.state.get_mut().records.keep_at_most(most);
         self
     }
 
-    /// Messages that lie in outboxes of these stores.
+    /// Returns the number of messages waiting in these stores' outboxes.
     pub fn outbox_waiting(&self) -> usize {
         self.state().outbox.waiting()
     }

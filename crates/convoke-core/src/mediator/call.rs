@@ -33,7 +33,7 @@ const REPEATS_MAX: u32 = 3;
 
 const VIEW_SENDS: &str = "a view may not send: it is replayed at every start";
 
-/// A command or a query on its way; await it.
+/// A command or query that is sent when you await it.
 #[must_use = "nothing is sent until it is awaited"]
 #[derive(Debug)]
 pub struct Call<'a, M> {
@@ -45,13 +45,14 @@ pub struct Call<'a, M> {
     local: bool,
 }
 
-/// A reply and what is known about it. See [`Call::detailed`].
+/// A result with its metadata. See [`Call::detailed`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Replied<T> {
-    /// The reply or the refusal.
+    /// The reply or the error.
     pub value: T,
-    /// True if the reply was stored by an earlier run under the same key. A call's own retry of a slow command is not a replay.
+    /// True if this is the stored result of an earlier request with the same key. A call's own retry of a
+    /// slow command does not count.
     pub replayed: bool,
 }
 
@@ -61,39 +62,44 @@ impl<'a, M: Message> Call<'a, M> {
         Self { mediator, message, timeout, key: None, headers: Vec::new(), local }
     }
 
-    /// The time to wait for the outcome; the handler's deadline is no later. Default: the configuration's
-    /// `request_timeout`. Inside a handler, never longer than that handler's own deadline.
+    /// Sets how long to wait for the outcome, which also limits the handler's deadline. Default: the
+    /// configuration's `request_timeout`.
+    ///
+    /// Inside a handler, the call never outlives that handler's deadline.
+    #[doc(alias = "deadline")]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// The key under which an idempotent command runs once: 1 to 255 visible ASCII characters, made and kept by
-    /// whoever may repeat it. Default: the message's id, so that only the repeats of this call are one.
+    /// Sets the idempotency key: 1 to 255 visible ASCII characters. Use the same key when you retry.
+    ///
+    /// By default the key is the message's ID, so only this call's automatic retries are deduplicated.
     pub fn idempotency_key(mut self, key: impl Into<String>) -> Self {
         self.key = Some(key.into());
         self
     }
 
-    /// Adds a header; the handler sees it as `cx.header(name)`.
+    /// Adds a header, which handlers read with `cx.header(name)`.
     pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.headers.push((name.into(), value.into()));
         self
     }
 
-    /// Prefers this node when it has the handler. The default for queries.
+    /// Prefers this node if it has the handler. This is the default for queries.
     pub fn local(mut self) -> Self {
         self.local = true;
         self
     }
 
-    /// Goes through the queue group also when this node has the handler. The default for commands.
+    /// Load-balances the request through the queue group, even if this node has the handler. This is the
+    /// default for commands.
     pub fn remote(mut self) -> Self {
         self.local = false;
         self
     }
 
-    /// Makes a call whose answer also tells whether it was replayed.
+    /// Sends the request, and also reports whether the result was stored by an earlier request.
     #[expect(clippy::type_complexity, reason = "a reply or a refusal, each with what is known about it")]
     pub fn detailed(self) -> BoxFuture<'a, Result<Replied<M::Reply>, Replied<SendError<M::Error>>>> {
         Box::pin(async move {
@@ -256,7 +262,7 @@ impl<'a, M: Message> IntoFuture for Call<'a, M> {
     }
 }
 
-/// A call that is being awaited. It begins, and its time with it, when it is polled first.
+/// The future of a [`Call`]. The request is sent, and its timeout starts, when the future is first polled.
 #[must_use = "nothing is sent until it is awaited"]
 pub struct Sending<'a, M: Message>(CallStage<'a, M>);
 

@@ -16,7 +16,7 @@ const PING_TIMEOUT: Duration = Duration::from_millis(500);
 /// would fail them.
 const AWAY_MAX: Duration = Duration::from_secs(3);
 
-/// The health of a node and of what it depends on.
+/// The health of a node and its dependencies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Health {
@@ -24,23 +24,23 @@ pub struct Health {
     pub node: String,
     /// The service's name.
     pub service: String,
-    /// True if the node is on its way out.
+    /// True if the node is shutting down.
     pub stopping: bool,
-    /// Each dependency once, with everything that is wrong with it.
+    /// One entry per dependency, with all of its problems.
     pub dependencies: Vec<Dependency>,
-    /// The node's place in its cluster. `None`: the app has none.
+    /// The node's cluster status, or `None` if the app has no cluster.
     pub cluster: Option<ClusterHealth>,
-    /// The lag of the service's outbox, as this node last saw it. `None`: its stores have no outbox.
+    /// The outbox lag that this node last observed, or `None` if its stores have no outbox.
     pub outbox: Option<OutboxLag>,
 }
 
-/// A node's place in its cluster.
+/// A node's cluster status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClusterHealth {
     /// The leader, as this node knows it.
     pub leadership: Leadership,
-    /// The singletons, which run on the leader alone.
+    /// The state of each singleton on this node.
     pub singletons: Vec<SingletonHealth>,
 }
 
@@ -50,11 +50,11 @@ pub struct ClusterHealth {
 pub struct Dependency {
     /// The name of the dependency, such as `nats`.
     pub name: String,
-    /// True if the node is not ready without it, or with what is wrong with it.
+    /// True if a problem with this dependency makes the node not ready.
     pub needed: bool,
-    /// `None` when it is fine; else what is wrong and what to do, as a sentence.
+    /// A description of the problem and its fix, or `None` if the dependency is healthy.
     pub problem: Option<String>,
-    /// True if the problem stays until somebody changes something.
+    /// True if the problem is permanent and needs an operator.
     pub failed: bool,
     /// True if the problem is an incident that is over, such as a gap in the event stream. The one-line summary that
     /// [`Health`] displays leaves it out.
@@ -135,12 +135,12 @@ impl LastFine {
 }
 
 impl Health {
-    /// Returns `true` if the node should get work: everything it needs is there, and it is not stopping.
+    /// Returns `true` if all required dependencies are healthy and the node is not stopping.
     pub fn is_ready(&self) -> bool {
         !self.stopping && self.dependencies.iter().all(|d| !d.needed || d.problem.is_none())
     }
 
-    /// The problem that does not pass by itself.
+    /// Returns the permanent problem, if there is one.
     pub fn failed(&self) -> Option<&str> {
         self.dependencies.iter().find(|d| d.failed).and_then(|d| d.problem.as_deref())
     }

@@ -8,46 +8,48 @@ use uuid::Uuid;
 use super::{ClaimHolder, ClaimKey, SplitCommit, StoreError, StoredOutcome};
 use crate::{BoxFuture, staging::partition_slot_key};
 
-/// Records what a handler staged together with its outcome, and hands it to one relay at a time.
+/// A transactional outbox. It commits a handler's staged messages with its outcome, and serves them to one
+/// relay at a time.
 ///
-/// Rows are stored in slots, and each slot is relayed in order. Nodes call [`commit_by_key`](Self::commit_by_key), which puts each
-/// row into the slot of its message's key. [`commit`](Self::commit) puts all rows into one slot: that of the checkpoint, or else
-/// that of the first keyed message ([`OutboxCommit::message_slot_key`]). A store that can change rows atomically only next to their
-/// record uses the record's slot for both.
+/// Rows are stored in slots, and each slot is relayed in order. Nodes call
+/// [`commit_by_key`](Self::commit_by_key), which puts each row in the slot of its message's key.
+/// [`commit`](Self::commit) puts all rows in one slot: the checkpoint's, or else that of the first keyed
+/// message ([`OutboxCommit::message_slot_key`]). A store that can commit rows atomically only in their
+/// record's slot uses that slot for both methods.
 ///
 /// # Contract
-/// - `commit` records everything it is given in one atomic step, or nothing: not when the claim is fenced, not
-///   when a condition of the writes does not hold, not when the slot has no room for the rows.
-/// - A repeated `commit` (same claim and holder, or same call) records nothing twice: a call whose answer was
-///   lost may be repeated.
-/// - Rows of one slot are taken in the order of their commits, by one relay at a time: the one whose lease has not
-///   run out. The lease runs by the store's own clock. `commit` takes it for the committing relay when it is free
-///   and nothing lies before its rows.
-/// - Each lease has a fence, and fences of one slot only grow. `settle` and `give_back` behind a newer one change
-///   nothing.
-/// - A row stays until it was settled. Settling the last row of a slot ends the lease; else `settle` prolongs it
-///   and answers what comes next.
-/// - An error of kind [`StoreErrorKind::Unavailable`](super::StoreErrorKind) means that the outcome is unknown.
+/// - `commit` is atomic. It stores nothing if the claim is stale, a write condition fails, or the slot is
+///   full.
+/// - A repeated `commit` with the same claim and holder, or the same call ID, stores nothing twice. A call
+///   whose response was lost can therefore be retried.
+/// - A slot's rows are taken in commit order, by the one relay that holds its lease. Leases use the store's
+///   clock. `commit` takes the lease for the committing relay if it is free and no earlier rows are waiting.
+/// - Each lease has a fencing token, and a slot's tokens only increase. `settle` and `give_back` do nothing
+///   if the token is stale.
+/// - A row stays until it is settled. Settling a slot's last row ends the lease. Otherwise `settle` renews
+///   the lease and returns the next rows.
+/// - An error of kind [`StoreErrorKind::Unavailable`](super::StoreErrorKind) means that the outcome is
+///   unknown.
 pub trait OutboxStore: Send + Sync + 'static {
-    /// Number of slots, from 1. Equal for all nodes.
+    /// Returns the number of slots. It is at least 1, and the same on all nodes.
     fn slots(&self) -> u16;
-    /// The tag that the key of an application's own write carries to lie beside a record. `None`: this store takes no
-    /// writes.
+    /// Returns the tag that an application key must contain to be in this record's slot, or `None` if the
+    /// store does not support application writes.
     fn tag(&self, routing: RoutingKey<'_>) -> Option<String> {
         let _ = routing;
         None
     }
-    /// Checks that writes can join a commit beside this record.
+    /// Checks that the writes can be committed together with this record.
     ///
     /// # Errors
-    /// `Refused`, with what is wrong with them as a sentence.
+    /// Returns `Refused` with a description of the problem.
     fn check(&self, writes: &Writes, routing: RoutingKey<'_>) -> Result<(), StoreError> {
         let _ = (writes, routing);
         Err(StoreError::refused(
             "the stores of this node take no such writes: give the app the stores that they are for, with `.stores(..)`",
         ))
     }
-    /// Records an outcome or checkpoint, rows and writes in one step.
+    /// Atomically stores an outcome or checkpoint, the rows and the writes.
     fn commit<'a>(
         &'a self,
         outbox: &'a RelaySettings,
@@ -68,21 +70,21 @@ pub trait OutboxStore: Send + Sync + 'static {
             async move { Ok(SplitCommit::from_one_slot(self.commit(outbox, commit).await?, commit.rows)) },
         )
     }
-    /// Takes the lease of a slot, when it is free or this relay's own, and answers its oldest rows.
+    /// Takes a slot's lease if it is free or already held by this relay, and returns the slot's oldest rows.
     fn take<'a>(
         &'a self,
         outbox: &'a RelaySettings,
         slot: u16,
     ) -> BoxFuture<'a, Result<SlotState, StoreError>>;
-    /// Removes rows that were stored by the broker, puts aside those that never will be, and answers what comes
-    /// next.
+    /// Removes the rows that the broker stored, quarantines those that it permanently rejected, and returns
+    /// the next rows.
     fn settle<'a>(
         &'a self,
         outbox: &'a RelaySettings,
         slot_lease: SlotLease,
         rows: &'a [RowResult],
     ) -> BoxFuture<'a, Result<SlotState, StoreError>>;
-    /// Ends the lease, so that any relay may take the slot at once.
+    /// Releases the lease, so that any relay can take the slot immediately.
     fn give_back<'a>(
         &'a self,
         outbox: &'a RelaySettings,
@@ -90,27 +92,28 @@ pub trait OutboxStore: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<(), StoreError>>;
 }
 
-/// The relay that asks, for which service, and its limits.
+/// The identity and limits of a relay.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RelaySettings {
-    /// Namespace and service: its nodes relay each other's rows. Letters, digits, `.`, `-`, `_` and `:`.
+    /// The namespace and service. Nodes with the same scope relay each other's rows. It may contain letters,
+    /// digits, `.`, `-`, `_` and `:`.
     pub scope: String,
-    /// The relay that asks: made anew with each start of a node.
+    /// The relay's ID, which is generated each time the node starts.
     pub relay: Uuid,
-    /// The time for which a slot is held without a call.
+    /// How long a slot's lease lasts without a call.
     pub lease: Duration,
-    /// Most rows of one slot; a commit beyond that is refused.
+    /// The maximum number of rows in a slot. A commit that would exceed it is rejected.
     pub rows_max: u64,
-    /// Most rows that are answered at once. At least 1.
+    /// The maximum number of rows returned per call. At least 1.
     pub batch_max: usize,
 }
 
-/// The things that are recorded in one step.
+/// The contents of one atomic commit.
 #[derive(Debug, Clone, Copy)]
 pub struct OutboxCommit<'a> {
-    /// The record that says that the handler is done.
+    /// The record that marks the handler as finished.
     pub record: CompletionRecord<'a>,
-    /// Messages on their way out, in order.
+    /// The outgoing messages, in order.
     pub rows: &'a [StagedRow],
     /// An application's own writes.
     pub writes: &'a [Writes],
@@ -127,21 +130,21 @@ impl OutboxCommit<'_> {
     }
 }
 
-/// A record that says that a handler is done.
+/// The record that marks the handler as finished.
 #[derive(Debug, Clone, Copy)]
 pub enum CompletionRecord<'a> {
-    /// The end of a claim.
+    /// Completes a claim.
     Claim {
-        /// The record.
+        /// The claim's key.
         key: &'a ClaimKey,
         /// The holder of the claim.
         holder: ClaimHolder,
-        /// The end of the run.
+        /// The outcome to store.
         outcome: &'a StoredOutcome,
-        /// For how long that is kept.
+        /// How long to keep the outcome.
         retention: Duration,
     },
-    /// The checkpoint of a node, as [`InboxStore::save`](super::InboxStore::save) takes it.
+    /// Saves a node's checkpoint, like [`InboxStore::save`](super::InboxStore::save).
     Checkpoint {
         /// The scope of the checkpoint.
         scope: &'a str,
@@ -152,35 +155,36 @@ pub enum CompletionRecord<'a> {
     },
     /// No record: only rows and writes are stored.
     Alone {
-        /// Made anew for each commit, before the first call.
+        /// Identifies the commit. It is generated once, before the first call.
         call: Uuid,
-        /// Rows with equal texts here share a slot, unless writes choose it.
+        /// Commits with equal slot keys use the same slot, unless their writes determine the slot.
         slot_key: &'a str,
     },
 }
 
-/// A record that something should lie beside.
+/// A key that determines a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RoutingKey<'a> {
     /// A claim.
     Claim(&'a ClaimKey),
     /// A node's checkpoint.
     Checkpoint(&'a str),
-    /// A slot key. Equal ones share a slot, unless writes choose it.
+    /// A slot key. Equal keys use the same slot, unless the writes determine the slot.
     Text(&'a str),
 }
 
-/// A message on its way out.
+/// An outgoing message in the outbox.
 #[derive(Clone, PartialEq, Eq)]
 pub struct StagedRow {
-    /// The id under which it is published, however often that is tried.
+    /// The message ID, which is the same for every attempt to publish it.
     pub id: Uuid,
-    /// The message and how it leaves, at most [`StagedRow::BYTES_MAX`] bytes. See [`StagedRow::describe`].
+    /// The encoded message and its delivery options, at most [`StagedRow::BYTES_MAX`] bytes. See
+    /// [`StagedRow::describe`].
     pub bytes: Bytes,
 }
 
 impl StagedRow {
-    /// The largest row that is stored. Brokers take less.
+    /// The maximum size of a row. Brokers have lower limits.
     pub const BYTES_MAX: usize = 8 * 1024 * 1024;
 }
 
@@ -190,16 +194,16 @@ impl fmt::Debug for StagedRow {
     }
 }
 
-/// An application's own writes, which join a commit. Only the store that they are made for knows what they are.
+/// Type-erased application writes that are part of a commit. Only the matching store can interpret them.
 pub struct Writes(Box<dyn Any + Send + Sync>);
 
 impl Writes {
-    /// Writes of a type that the store knows.
+    /// Wraps writes of a type that the store supports.
     pub fn new<W: Any + Send + Sync>(writes: W) -> Self {
         Self(Box::new(writes))
     }
 
-    /// The writes, when they are of this type.
+    /// Returns the writes if they are a `W`.
     pub fn get<W: Any>(&self) -> Option<&W> {
         self.0.downcast_ref()
     }
@@ -211,84 +215,85 @@ impl fmt::Debug for Writes {
     }
 }
 
-/// The end of a commit.
+/// The result of a commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Committed {
-    /// Everything is recorded, now or by an earlier call.
+    /// Everything was stored, by this call or an earlier one.
     Stored(CommitReceipt),
-    /// Nothing is: a newer claim exists.
+    /// Nothing was stored, because a newer claim exists.
     Fenced,
-    /// Nothing is: a condition of the writes does not hold. Another writer was faster.
+    /// Nothing was stored, because a concurrent writer made a write condition fail.
     Conflict,
-    /// Nothing is: the slot holds as many rows as it may.
+    /// Nothing was stored, because the slot is full.
     Full,
 }
 
-/// The places where rows were recorded, and who relays them.
+/// Where a commit stored its rows, and which relay should publish them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommitReceipt {
-    /// The new version of the checkpoint; 0 when there is none.
+    /// The checkpoint's new version, or 0 if the commit had no checkpoint.
     pub version: u64,
     /// The slot of the rows.
     pub slot: u16,
-    /// The number of rows that lie there now.
+    /// The number of rows now in the slot.
     pub waiting: u64,
-    /// The relay of the rows.
+    /// The relay that should publish the rows.
     pub relay: RelayOwner,
 }
 
-/// The relay of rows that were just recorded.
+/// The relay that should publish newly committed rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RelayOwner {
-    /// The relay that committed, at once: it holds the slot, and nothing lies before its rows.
+    /// The committing relay can publish immediately. It holds the lease, and no earlier rows are waiting.
     Yours {
-        /// Of the lease.
+        /// The lease's fencing token.
         fence: u64,
         /// The place of each row, in their order.
         places: Vec<String>,
     },
-    /// The relay that committed, after it has taken the slot: others lie before them.
+    /// The committing relay must take the slot first, because earlier rows are waiting.
     Take,
-    /// The relay that holds the slot; or there are no rows.
+    /// Another relay holds the slot, or there are no rows.
     Others,
 }
 
-/// A slot that is held.
+/// A lease on a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SlotLease {
     /// The number of the slot.
     pub slot: u16,
-    /// Of the lease.
+    /// The lease's fencing token.
     pub fence: u64,
 }
 
 /// The state of a slot.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SlotState {
-    /// Rows that lie there.
+    /// The number of waiting rows.
     pub waiting: u64,
-    /// Since when the oldest of them does.
+    /// The age of the oldest waiting row.
     pub oldest: Option<Duration>,
-    /// Rows that were put aside.
+    /// The number of quarantined rows.
     pub set_aside: u64,
-    /// The rows that this relay should publish now. `None`: nothing is there, or another relay holds the slot.
+    /// The rows that this relay should publish now. `None` if the slot is empty or another relay holds it.
     pub batch: Option<RowBatch>,
 }
 
 /// Rows to be published, oldest first; never empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RowBatch {
-    /// Of the lease.
+    /// The lease's fencing token.
     pub fence: u64,
-    /// The rows, and where each lies.
+    /// The rows, each with its place.
     pub rows: Vec<(String, StagedRow)>,
 }
 
-/// A row that needs no relay any more.
+/// The result of relaying one row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RowResult {
     /// The place of the row.
     pub place: String,
-    /// Why it is put aside instead of being removed: the broker will never take it.
+    /// If the broker permanently rejected the row, the reason. The row is then quarantined instead of
+    /// removed.
     pub set_aside: Option<String>,
 }

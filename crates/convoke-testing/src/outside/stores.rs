@@ -16,7 +16,7 @@ use convoke_core::{
 
 use super::{Effect, Life};
 
-/// The stores as one life of a node reaches them.
+/// Stores whose calls pass through a life, created by `Life::stores`.
 pub struct OutsideStores {
     inner: Stores,
     life: Arc<Life>,
