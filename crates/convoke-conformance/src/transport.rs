@@ -45,10 +45,16 @@ use uuid::Uuid;
 #[doc(hidden)]
 pub mod by_id;
 #[doc(hidden)]
+pub mod deployments;
+#[doc(hidden)]
 pub mod envelopes;
 #[doc(hidden)]
 pub mod events;
+#[doc(hidden)]
+pub mod full_letters;
 mod gate;
+#[doc(hidden)]
+pub mod group_versions;
 #[doc(hidden)]
 pub mod jobs;
 #[doc(hidden)]
@@ -108,6 +114,11 @@ async fn node<F: Fixture>(fixture: &F, name: &str) -> Arc<dyn Transport> {
 async fn node_as<F: Fixture>(fixture: &F, identity: &NodeIdentity) -> Arc<dyn Transport> {
     let transport = fixture.transport().await;
     transport.open(identity).await.expect("the node opens");
+    is_up(&*transport).await;
+    transport
+}
+
+async fn is_up(transport: &dyn Transport) {
     eventually("the node is up", || async {
         match transport.health() {
             TransportHealth::Up => Ok(()),
@@ -115,7 +126,6 @@ async fn node_as<F: Fixture>(fixture: &F, identity: &NodeIdentity) -> Arc<dyn Tr
         }
     })
     .await;
-    transport
 }
 
 /// Ends a node as it should end.
@@ -256,6 +266,8 @@ macro_rules! __conformance_transport {
                 a_message_below_the_limit_arrives
                 a_message_that_only_its_headers_make_too_large_harms_nobody
                 a_reply_above_the_limit_fails_its_caller_at_once
+                the_largest_event_and_job_can_be_dead_lettered_and_replayed
+                the_largest_event_can_be_parked
             }
             events {
                 publish_returns_a_growing_sequence
@@ -274,6 +286,7 @@ macro_rules! __conformance_transport {
                 every_node_has_its_own_view
                 an_empty_view_is_caught_up
                 a_view_is_caught_up_when_what_was_stored_is_handled
+                a_view_is_not_caught_up_before_it_has_what_was_published_during_its_replay
             }
             settling {
                 no_more_events_than_the_bound_are_in_flight
@@ -304,6 +317,12 @@ macro_rules! __conformance_transport {
                 a_failure_that_is_told_twice_is_one_letter
                 a_dropped_letter_that_holds_its_key_tells_its_handler
                 what_is_parked_stays_in_order_and_is_bounded
+                the_letter_of_a_group_without_members_stays_until_one_takes_it
+                the_letter_of_a_node_that_is_gone_can_be_replayed_on_another
+            }
+            full_letters {
+                unreadable_messages_cannot_evict_the_dead_letters_of_handlers
+                a_key_whose_dead_letter_is_evicted_is_released
             }
             leaving {
                 a_leaving_member_loses_no_request_under_load
@@ -325,6 +344,22 @@ macro_rules! __conformance_transport {
                 a_job_that_is_handed_back_comes_again_to_whom_can
                 jobs_that_a_node_leaves_unsettled_go_to_another
                 jobs_of_a_node_that_is_gone_go_to_another
+            }
+            deployments {
+                a_job_stored_before_its_handler_is_deployed_runs_once_it_is
+                a_new_type_of_job_runs_after_an_old_node_restarts_next_to_a_new_one
+                jobs_wait_during_a_rollback_and_run_when_their_handler_returns
+                the_last_command_of_a_service_can_move_to_another_service
+                each_job_runs_once_while_two_services_handle_its_command
+                a_replayed_job_waits_for_a_node_that_has_its_handler
+                a_replayed_job_follows_its_command_to_another_service
+                a_backlog_of_one_type_of_job_delays_no_other_type
+            }
+            group_versions {
+                a_new_handler_of_a_group_gets_all_earlier_events_of_its_type_and_no_others
+                keys_stay_in_order_while_an_old_member_lacks_a_type
+                keys_stay_in_order_while_no_member_has_every_type
+                a_handler_that_returns_after_a_rollback_continues_where_it_stopped
             }
             nodes {
                 a_node_that_is_open_is_up

@@ -19,8 +19,8 @@ pub struct Config {
     pub concurrency: usize,
     /// Requests per handler that wait for a run; more are answered `Overloaded`. Default: 1024.
     pub queue_max: usize,
-    /// Events of the node, events of each of its groups, and enqueued commands that run on it at once. At least 1.
-    /// Default: 256.
+    /// Events of the node, events of each of its groups, and enqueued commands of each type that run on it at once.
+    /// At least 1. Default: 256.
     pub in_flight_max: usize,
     /// The time for which a claim holds without renewal. It is renewed at a third of it. After this time, and the broker's (`ack_wait`
     /// in `nats::Config`), another node takes over what a dead one had in hand. Default: 4 s.

@@ -49,12 +49,14 @@ pub(crate) async fn unacknowledged(
     let prefix = format!("{service}__");
     // A view has another consumer at each start, which reads everything and keeps nothing.
     let lasting = |name: &str| name.starts_with(&prefix) && !name.contains("__view__");
+    // The consumer of a command belongs to every service that handles it.
+    let is_own = |name: &str| lasting(name) || server.jobs.command_of(name).is_some();
     let (verb, mut found, mut offset) = (format!("CONSUMER.LIST.{stream}"), BTreeMap::new(), 0);
     loop {
         let page: ConsumerList = server.requests.api(&verb, &json!({ "offset": offset })).await?;
         offset += page.consumers.len();
         let is_last = page.consumers.is_empty() || offset >= page.total;
-        let own = page.consumers.into_iter().filter(|consumer| lasting(&consumer.name));
+        let own = page.consumers.into_iter().filter(|consumer| is_own(&consumer.name));
         found.extend(own.map(|consumer| (consumer.name, consumer.num_pending + consumer.num_ack_pending)));
         if is_last {
             return Ok(found);

@@ -65,9 +65,9 @@ pub struct Config {
     /// How often a message is delivered before it counts as one that ends each node that takes it, and becomes a dead
     /// letter. Deliveries that were handed back count, and are spread over minutes. At least 2. Default: 30.
     pub deliveries_max: u32,
-    /// Messages of one work queue that all its nodes may have in hand together: commands that waited for a node, commands
-    /// that waited for their time, events of a group that have no key. At least 1. Where nodes differ, the one that
-    /// started last decides. Default: no bound but each node's own, `in_flight_max` of the service's configuration.
+    /// Messages of one work queue that all its nodes may have in flight together. The queues are: the enqueued commands of
+    /// one type, the delayed commands of one type, and the events of one group that have no key. At least 1. Where nodes
+    /// differ, the one that attached last decides. Default: only each node's own limit, the service's `in_flight_max`.
     pub shared_in_flight_max: Option<u32>,
 }
 

@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use crate::{
     Config, Error, declare,
+    jobs::JobQueue,
     subjects::{NodeSubjects, StreamSource},
 };
 
@@ -66,7 +67,7 @@ pub struct StreamLayout {
 #[non_exhaustive]
 pub struct ConsumerLayout {
     /// The name of the consumer, with `<node>` for the node's id, and `<range>=<generation>` for each part of a group's
-    /// partitions.
+    /// partitions. The consumers of a command are created when it is first enqueued or replayed.
     pub name: String,
     /// The stream it reads.
     pub stream: String,
@@ -87,9 +88,7 @@ pub fn layout(description: &Description, config: &Config) -> Result<Layout, Erro
             MessageKind::Event => layout.add_event(handler, &names)?,
             MessageKind::Command => {
                 layout.add_request(handler, &names)?;
-                for source in [StreamSource::Jobs, StreamSource::Due] {
-                    layout.add_stored(handler, source, &Subscription::Jobs, &names)?;
-                }
+                layout.add_enqueued(handler, &names);
             }
             MessageKind::Query => layout.add_request(handler, &names)?,
         }
@@ -124,38 +123,41 @@ impl Layout {
             Runs::View => Subscription::View,
             Runs::OneNode | Runs::Leader | Runs::EveryNode => Subscription::Node,
         };
-        self.add_stored(handler, StreamSource::Events, &subscription, names)
-    }
-
-    fn add_stored(
-        &mut self,
-        handler: &Described,
-        source: StreamSource,
-        subscription: &Subscription,
-        names: &NodeSubjects,
-    ) -> Result<(), Error> {
+        let source = StreamSource::Events;
         let subject = names.stored_in_all(source, &handler.name).ok_or_else(|| no_name(&handler.name))?;
-        let (stream, name) = (names.stream(source), names.consumer(subscription, RUN)?);
-        if !self.subjects.iter().any(|known| known.subject == subject) {
-            let (message, stream) = (handler.name.clone(), Some(stream.clone()));
-            self.subjects.push(SubjectLayout {
-                subject: subject.clone(),
-                message,
-                queue_group: None,
-                stream,
-            });
-        }
-        if let (Subscription::Group(_), StreamSource::Events) = (subscription, source) {
+        let (stream, name) = (names.stream(source), names.consumer(&subscription, RUN)?);
+        self.add_stored(handler, &subject, &stream);
+        if let Subscription::Group(_) = subscription {
             self.add_consumer(format!("{name}={RANGE}"), stream.clone(), subject.clone());
         }
-        let resumed = (subscription, source) == (&Subscription::Node, StreamSource::Events);
+        let resumed = subscription == Subscription::Node;
         self.add_consumer(if resumed { format!("{name}={GENERATION}") } else { name }, stream, subject);
         // dead letters come back to whom gave them up; a view gives nothing up
-        if *subscription != Subscription::View && source != StreamSource::Due {
-            let (name, subject) = (names.replay_consumer(subscription), names.replays(subscription));
+        if subscription != Subscription::View {
+            let (name, subject) = (names.replay_consumer(&subscription), names.replays(&subscription));
             self.add_consumer(name, names.stream(StreamSource::Replays), subject);
         }
         Ok(())
+    }
+
+    fn add_enqueued(&mut self, handler: &Described, names: &NodeSubjects) {
+        let [now, delayed] =
+            [StreamSource::Jobs, StreamSource::Due].map(|source| JobQueue::new(source, &handler.name));
+        for queue in [now, delayed, JobQueue::of_replays(&names.service, &handler.name)] {
+            let (subject, stream) = (queue.filter(names), names.stream(queue.source));
+            if queue.source != StreamSource::Replays {
+                self.add_stored(handler, &subject, &stream);
+            }
+            self.add_consumer(queue.consumer(), stream, subject);
+        }
+    }
+
+    fn add_stored(&mut self, handler: &Described, subject: &str, stream: &str) {
+        if !self.subjects.iter().any(|known| known.subject == subject) {
+            let (subject, message, stream) =
+                (subject.to_owned(), handler.name.clone(), Some(stream.to_owned()));
+            self.subjects.push(SubjectLayout { subject, message, queue_group: None, stream });
+        }
     }
 
     fn add_consumer(&mut self, name: String, stream: String, subject: String) {
@@ -236,9 +238,9 @@ mod tests {
             .map(|one| (one.name.as_str(), one.stream.as_str(), one.subjects.len()))
             .collect();
         let expected = [
-            ("orders__jobs", "EU_JOBS", 1),
-            ("orders__jobs", "EU_REPLAY", 1),
-            ("orders__jobs", "EU_SCHEDULE", 1),
+            ("any-service__command__o~place", "EU_JOBS", 1),
+            ("any-service__command__o~place", "EU_SCHEDULE", 1),
+            ("any-service__command__o~place=orders", "EU_REPLAY", 1),
             ("orders__<node>=<generation>", "EU_EVENTS", 2),
             ("orders__node__<node>", "EU_REPLAY", 1),
             ("orders__<node>__view__<run>", "EU_EVENTS", 1),

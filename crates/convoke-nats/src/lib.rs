@@ -18,6 +18,7 @@
 //! | `<ns>.sched.<id>` in stream `<NS>_SCHEDULE` | enqueued commands that wait for their time |
 //! | `<ns>.due.<partition>.<name>` in stream `<NS>_SCHEDULE` | those whose time has come |
 //! | `<ns>.dead.<service>.<name>` in stream `<NS>_DEAD` | dead letters |
+//! | `<ns>.dead.part-<id>` in stream `<NS>_DEAD` | parts of a payload that does not fit `max_payload` with a dead letter's headers |
 //! | `<ns>.replay.<service>.<whom>.<name>` in stream `<NS>_REPLAY` | dead letters on their way back |
 //! | `<ns>.park.head.<service>.<whom>.<key>.<handler>` in stream `<NS>_PARKED` | which dead letter holds a key |
 //! | `<ns>.park.wait.<service>.<whom>.<key>` in stream `<NS>_PARKED` | what is parked behind it |
@@ -29,10 +30,12 @@
 //! | `<ns>.members.<service>` | nodes that read partitions of a group say that they are there |
 //! | bucket `<NS>_NODES` | which run of a node has its id; an older one stops; whose each partition of a group is; who leads a service: [`Lease`] |
 //! | `<ns>.nodes.<node>`, `<ns>.nodes.<service>__leader`, `<ns>.nodes.partitions.<service>.<group>` | the server tells what it stored in that bucket |
-//! | consumer `<service>__jobs` of `<NS>_JOBS` and `<NS>_SCHEDULE` | each command for one node of the service |
+//! | `<ns>.members.__jobs` | nodes announce which commands they enqueue and handle |
+//! | consumer `any-service__command__<name>` of `<NS>_JOBS` and `<NS>_SCHEDULE` | each enqueued command for one node that handles it; `~` replaces the dots of the name |
+//! | consumer `any-service__command__<name>=<service>` of `<NS>_REPLAY` | each command that this service dead-lettered, for one node that handles it |
 //! | consumer `<service>__<node>` | all events for one node, from its first start on |
 //! | consumer `<service>__group__<group>` | each event without a key for one node of the group, from the first one on |
-//! | consumer `<service>__node__<node>`, `__group__<group>`, `__jobs` of `<NS>_REPLAY` | each dead letter for whom gave it up |
+//! | consumer `<service>__node__<node>`, `__group__<group>` of `<NS>_REPLAY` | each dead letter for whom gave it up |
 //! | consumer `<service>__group__<group>=<range>=<generation>` | four partitions of keyed events, for the node that has them |
 //! | consumer `<service>__<node>__view__<run>` | all events for one run of a node, from the first event on |
 //!
@@ -55,10 +58,14 @@ mod diff;
 mod discovery_responder;
 mod drain;
 mod error;
+mod event_index;
 mod fire;
+mod gone_nodes;
 mod health;
 mod incidents;
 mod inline;
+mod jobs;
+mod large_payload;
 mod layout;
 mod lease;
 mod max_deliver;
@@ -73,6 +80,7 @@ mod responder;
 mod server;
 mod stall;
 mod stores;
+mod stream_reader;
 mod subjects;
 mod supervisor;
 mod task;
@@ -87,9 +95,11 @@ pub use client::{EventSubscription, NamespaceClient, PublishedEvent};
 pub use config::{Auth, Config, DeadLetterConfig, EventConfig, JobConfig, Tls};
 pub use dead_letters::DeadLetters;
 pub use error::{Error, ErrorKind};
+pub use gone_nodes::GoneNode;
 pub use incidents::Counters;
 pub use layout::{ConsumerLayout, Layout, StreamLayout, SubjectLayout, layout, subject};
 pub use lease::Lease;
+pub use partitions::{ConsumerGroups, GroupStatus, RewoundGroup};
 pub use permissions::{Permissions, permissions};
 pub use stores::{CHECKPOINT_BYTES_MAX, Stores, StoresConfig};
 pub use transport::Transport;

@@ -18,14 +18,14 @@ use convoke_core::{
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
-use uuid::Uuid;
 
 use crate::{
     api::{self, ApiError},
     dead_letter_headers,
     declare::StreamInfo,
+    jobs::{SERVICE_METADATA, is_command_consumer},
     server::ServerAccess,
-    subjects::{NodeSubjects, StreamSource},
+    subjects::{NodeSubjects, StreamSource, is_word},
     wire,
 };
 
@@ -89,10 +89,26 @@ impl MaxDeliverWatch {
             deliveries = advisory.deliveries,
             "a message that no node settled becomes a dead letter"
         );
-        let subject = self.names.dead_of(owner.service, &letter.message.name);
+        let service = self.service_of_command(advisory).await?;
+        let subject = self.names.dead_of(service.as_deref().unwrap_or(owner.service), &letter.message.name);
         let by = Instant::now() + DEAD_LETTER_MAX;
         self.server.publisher.dead_letter(&subject, &letter, by).await.map_err(ApiError::Transport)?;
         self.remove(advisory, source).await
+    }
+
+    /// The service that last attached to a command's consumer. `None` for other consumers, and for one that is gone.
+    async fn service_of_command(&self, advisory: &MaxDeliverAdvisory) -> Result<Option<String>, ApiError> {
+        let MaxDeliverAdvisory { stream, consumer, .. } = advisory;
+        if !is_command_consumer(consumer) {
+            return Ok(None);
+        }
+        let verb = format!("CONSUMER.INFO.{stream}.{consumer}");
+        let info = match self.server.requests.api::<Value>(&verb, &Value::Null).await {
+            Err(error) if error.err_code() == api::CONSUMER_NOT_FOUND => return Ok(None),
+            info => info?,
+        };
+        let service = info["config"]["metadata"][SERVICE_METADATA].as_str();
+        Ok(service.filter(|service| is_word(service)).map(str::to_owned))
     }
 
     /// `None`: the message is gone.
@@ -142,7 +158,7 @@ impl MaxDeliverWatch {
             description: None,
             length: 0,
         };
-        let id = Uuid::from_u64_pair(position.epoch, position.sequence);
+        let id = wire::id_of_stored(position.sequence, raw.time.into());
         let (mut envelope, codec, stranger) = wire::read(&message).map_or_else(
             |_| (Envelope::default(), Codec::default(), true),
             |r| (r.envelope, r.codec, r.stranger),
@@ -263,6 +279,10 @@ mod tests {
         check("orders__node__jobs", StreamSource::Replays, "orders", Subscription::Node, "jobs");
         check("orders__jobs", StreamSource::Replays, "orders", Subscription::Jobs, "");
         check("orders__group__billing", StreamSource::Replays, "orders", billing(), "");
+        // Nodes of storage format 2 read the name in the same way.
+        for source in [StreamSource::Jobs, StreamSource::Replays] {
+            check("any-service__command__o~place", source, "any-service", Subscription::Jobs, "");
+        }
         assert_eq!(owner("somebody-elses", Some(StreamSource::Events)), None);
     }
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use crate::{
-    Config, Error, connection::ServerConnection, health::TransportVitals, publisher::StreamPublisher,
-    request::RequestInbox, work_in_flight::WorkInFlight,
+    Config, Error, connection::ServerConnection, health::TransportVitals, jobs::JobState,
+    publisher::StreamPublisher, request::RequestInbox, work_in_flight::WorkInFlight,
 };
 
 /// The connection with what is sent over it, shared by everything that talks to the server. Cloning it is cheap.
@@ -15,6 +15,7 @@ pub(crate) struct ServerAccess {
     pub(crate) publisher: Arc<StreamPublisher>,
     pub(crate) health: Arc<TransportVitals>,
     pub(crate) work: Arc<WorkInFlight>,
+    pub(crate) jobs: Arc<JobState>,
 }
 
 impl ServerAccess {
@@ -28,6 +29,13 @@ impl ServerAccess {
             Arc::clone(&health),
             config.publish_window,
         );
-        Ok(Self { link, requests, publisher: Arc::new(publisher), health, work: Arc::default() })
+        Ok(Self {
+            link,
+            requests,
+            publisher: Arc::new(publisher),
+            health,
+            work: Arc::default(),
+            jobs: Arc::new(JobState::new()),
+        })
     }
 }

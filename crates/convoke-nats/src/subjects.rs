@@ -29,7 +29,7 @@ const REPLAY_TOKENS: usize = 3;
 pub(crate) const ADVISORY: &str = "$JS.EVENT.ADVISORY.CONSUMER";
 
 /// The streams that consumers read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum StreamSource {
     Events,
     /// Enqueued commands.
@@ -136,6 +136,21 @@ impl NodeSubjects {
     pub(crate) fn stored_in_all(&self, source: StreamSource, name: &str) -> Option<String> {
         is_wire_name(name).then(|| format!("{}.{}.*.{name}", self.namespace, source.verb()))
     }
+    /// The subjects of a stream's commands of this name, or of all for `>`. `service` narrows replays to those of its
+    /// dead letters.
+    pub(crate) fn commands(&self, source: StreamSource, service: Option<&str>, name: &str) -> String {
+        match source {
+            StreamSource::Replays => {
+                format!("{}.{REPLAY}.{}.jobs.all.{name}", self.namespace, service.unwrap_or("*"))
+            }
+            _ => format!("{}.{}.*.{name}", self.namespace, source.verb()),
+        }
+    }
+    /// The subject of notices about enqueued commands. No service has `__` in its name, and permissions that were
+    /// generated for storage format 2 allow it.
+    pub(crate) fn job_notices(&self) -> String {
+        format!("{}.members.__jobs", self.namespace)
+    }
     /// The subject of all events.
     pub(crate) fn all_events(&self) -> String {
         format!("{}.{}.>", self.namespace, StreamSource::Events.verb())
@@ -154,11 +169,6 @@ impl NodeSubjects {
                 partitions_of(range).filter_map(|partition| self.stored(source, partition, name)).collect()
             }
         }
-    }
-    /// Returns `true` if the subject of a stored message is in the partition of what has no key.
-    pub(crate) fn is_unkeyed(&self, subject: &str) -> bool {
-        let rest = subject.strip_prefix(self.namespace.as_str()).and_then(|rest| rest.split('.').nth(2));
-        rest.and_then(|partition| partition.parse().ok()) == Some(PARTITION_UNKEYED)
     }
     /// The wire name in the subject of a stored message.
     pub(crate) fn stored_name<'a>(&self, subject: &'a str) -> Option<&'a str> {
@@ -331,14 +341,12 @@ mod tests {
         let placed = "orders.placed.v1";
         let unkeyed = names.stored_in(StreamSource::Events, ConsumerPartitions::Unkeyed, placed);
         assert_eq!(unkeyed, ["convoke.evt.64.orders.placed.v1"]);
-        assert!(names.is_unkeyed(&unkeyed[0]));
         let range = names.stored_in(StreamSource::Events, ConsumerPartitions::Range(2), placed);
         assert_eq!(range.len(), 4);
         assert_eq!(
             (&*range[0], &*range[3]),
             ("convoke.evt.08.orders.placed.v1", "convoke.evt.11.orders.placed.v1")
         );
-        assert!(!names.is_unkeyed(&range[0]));
         assert_eq!(names.assignment_record("billing"), "$KV.CONVOKE_NODES.partitions.orders.billing");
         assert_eq!(names.assignment_news("billing"), "convoke.nodes.partitions.orders.billing");
         assert_eq!(names.schedule(Uuid::nil()), "convoke.sched.00000000-0000-0000-0000-000000000000");

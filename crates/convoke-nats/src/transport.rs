@@ -1,5 +1,6 @@
 mod jobs;
 mod joining;
+mod republishing;
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -31,6 +32,7 @@ use crate::{
     Config, Counters, DeadLetters, Error, NamespaceClient, Stores, StoresConfig,
     backlog::backlog,
     client::gather_answers,
+    dead_letters::DeadLetterWatch,
     health::ServerStanding,
     parking::ServiceParking,
     partitions::GroupMembers,
@@ -75,6 +77,7 @@ struct TransportTasks {
     members: Option<OwnedTask>,
     stall_task: Option<OwnedTask>,
     metrics: Option<OwnedTask>,
+    dead_letters: Option<OwnedTask>,
     loops: Vec<OwnedTask>,
 }
 
@@ -199,6 +202,7 @@ impl Transport {
         self.tasks().stall_task =
             Some(OwnedTask::spawn(Arc::clone(&self.stall_detector).run(Arc::clone(&self.server.link))));
         self.tasks().metrics = crate::metrics::register_metrics(&self.server, names);
+        self.tasks().dead_letters = Some(OwnedTask::spawn(DeadLetterWatch::new(&self.server, names).run()));
         self.watch_max_deliver(names)?;
         let settled =
             |standing: &ServerStanding| matches!(standing, ServerStanding::Ready | ServerStanding::Failed(_));
@@ -399,6 +403,21 @@ impl convoke_core::backend::transport::Transport for Transport {
     fn parking(&self) -> Option<Arc<dyn convoke_core::backend::transport::ParkingStore>> {
         Some(Arc::new(ServiceParking { names: self.names.get()?.clone(), server: self.server.clone() }))
     }
+    fn event_retention(&self) -> Option<Duration> {
+        Some(self.config.events.max_age)
+    }
+    fn find_published<'a>(
+        &'a self,
+        events: &'a [Outgoing],
+        age: Duration,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Vec<Uuid>, TransportError>> {
+        Box::pin(async move {
+            timeout_at(deadline, self.find_stored(events, age))
+                .await
+                .map_err(|_| TransportErrorKind::TimedOut)?
+        })
+    }
     fn serve(&self, spec: ServeSpec, serve: Arc<dyn Serve>) -> BoxFuture<'_, Result<(), TransportError>> {
         Box::pin(self.join(spec, serve))
     }
@@ -432,7 +451,9 @@ impl convoke_core::backend::transport::Transport for Transport {
             .lately()
             .into_iter()
             .chain(denied)
+            .chain(self.server.publisher.room.warning())
             .chain(self.server.health.warnings())
+            .chain(self.server.jobs.warnings())
             .collect()
     }
 }

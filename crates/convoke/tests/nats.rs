@@ -156,18 +156,30 @@ async fn one_key_runs_once_over_all_nodes_and_outlives_the_server() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_commands_are_anothers_does_not_start_and_has_handled_no_event() {
-    let Some(server) = NatsServer::start_or_skip("a node that may not start").await else { return };
-    let seen = Seen::default();
-    let first = node(&server, "n1", &seen).await;
-    first.mediator().send(Place { number: 1 }).await.unwrap();
-    eventually("the event is handled", || async { seen.of("billed").0 == 1 }).await;
-    let refused = Seen::default();
-    let transport = nats::Transport::connect(server.url()).await.unwrap();
-    let stores = transport.stores();
-    let app = App::new("copy").node("c1").transport(transport).stores(stores).state(refused.clone());
-    let error = app.discover().start().await.unwrap_err().to_string();
-    assert!(error.contains("another service than copy"), "{error}");
-    assert_eq!(refused.of(""), (0, 0));
+async fn a_check_finds_stored_commands_without_a_handler_and_commands_of_two_services() {
+    let Some(server) = NatsServer::start_or_skip("commands of no service").await else { return };
+    let start = async |app: App| {
+        let transport = nats::Transport::connect(server.url()).await.unwrap();
+        let stores = transport.stores();
+        app.transport(transport).stores(stores).start().await.unwrap()
+    };
+    let finds = async |expected: &[&str]| {
+        eventually("the check has these findings", || async {
+            let (config, stores) = (nats::Config::new(server.url()), nats::StoresConfig::default());
+            let all = nats::check(&config, &stores).await.unwrap().into_iter();
+            let of_commands = all.filter(|finding| finding.about.starts_with("command"));
+            let found: Vec<_> = of_commands.map(|one| format!("{}: {}", one.about, one.found)).collect();
+            if found == expected { Ok(()) } else { Err(found) }
+        })
+        .await;
+    };
+    let first = start(App::new("whole").node("n1").function(place)).await;
+    first.mediator().enqueue(Pay { cents: 1 }).await.unwrap();
+    first.mediator().enqueue(Pay { cents: 2 }).after(Duration::from_millis(100)).await.unwrap();
+    finds(&["command whole.pay.v1: 2 enqueued, and no running node handles it"]).await;
+    let copy = start(App::new("copy").node("c1").state(Seen::default()).function(place).function(pay)).await;
+    finds(&["command whole.place.v1: several services handle it: copy, whole"]).await;
+    copy.stop().await;
+    finds(&[]).await;
     first.stop().await;
 }

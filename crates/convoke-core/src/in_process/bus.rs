@@ -193,9 +193,8 @@ impl BusHub {
         drop(nodes);
         let (events, jobs) = (self.events.last(), self.jobs.waiting_for(service));
         let cursors = self.cursors.lock();
-        let own = cursors.iter().filter_map(|(name, cursor)| {
-            name.strip_prefix(service)?.starts_with("__").then(|| cursor.waiting(events))
-        });
+        let is_own = |name: &str| name.strip_prefix(service).is_some_and(|rest| rest.starts_with("__"));
+        let own = cursors.iter().filter(|(name, _)| is_own(name)).map(|(_, cursor)| cursor.waiting(events));
         own.sum::<u64>() + (jobs + in_hand) as u64
     }
 

@@ -15,13 +15,13 @@ use tracing::error;
 
 use super::{
     bus::{BusHub, DurableCursor, ReaderProgress},
-    dead_letters,
+    dead_letters, jobs,
     log::LOG_MAX,
     member::{BusMembership, PendingItem, PendingWork},
 };
 use crate::{
-    BoxFuture, Consume, ConsumeSpec, Incoming, NodeIdentity, Outgoing, PARTITION_UNKEYED, Position, Settled,
-    Subscription,
+    BoxFuture, CatchUpRounds, Consume, ConsumeSpec, Incoming, NodeIdentity, Outgoing, PARTITION_UNKEYED,
+    Position, Settled, StreamGap, StreamNotice, Subscription,
 };
 
 /// The longest time that an event whose handling panicked stays away: it may panic again.
@@ -33,17 +33,24 @@ struct BusReader {
     membership: Arc<BusMembership>,
     id: u64,
     durable: Option<String>,
-    /// True if it reads the jobs, which are removed when they are settled.
-    jobs: bool,
     /// True if it shares the partitions with the other members of a group.
     in_partitions: bool,
     names: HashSet<&'static str>,
     consume: Arc<dyn Consume>,
     slots: Arc<Semaphore>,
     progress: Arc<ReaderProgress>,
-    /// The newest event at the start, and those up to it that are in hand.
+    /// `None` once the consumer knows that it has caught up.
+    replay: Option<ReplayRound>,
+}
+
+/// The events that a reader has to handle before it has caught up.
+#[derive(Default)]
+struct ReplayRound {
+    /// The newest event when the round began.
     until: u64,
-    early: Arc<PendingWork>,
+    /// The events in hand up to that one, and the newer ones.
+    early: PendingWork,
+    late: PendingWork,
 }
 
 /// An event on its way through a consumer.
@@ -63,58 +70,63 @@ pub(super) fn start(
     consume: Arc<dyn Consume>,
 ) {
     dead_letters::start(bus, membership, &spec, &consume);
+    if spec.subscription == Subscription::Jobs {
+        return jobs::start(bus, membership, spec, consume);
+    }
     let durable = durable(&membership.identity, &spec.subscription);
-    let jobs = spec.subscription == Subscription::Jobs;
     let in_partitions = matches!(spec.subscription, Subscription::Group(_));
-    let log = bus.log(jobs);
+    let log = &bus.events;
     let id = bus.reader_id();
     if spec.subscription == Subscription::View
         && let Some(oldest) = log.begins_at()
     {
         consume.begins_at(oldest);
     }
+    let names: HashSet<_> = spec.names.into_iter().collect();
     if let Some(name) = &durable {
         // A node sees what is published from its first start on; a group sees everything.
-        let next = if spec.subscription == Subscription::Node { log.last() + 1 } else { 1 };
+        let next = if spec.subscription == Subscription::Node { log.last() + 1 } else { log.first() };
         let mut cursors = bus.cursors.lock();
-        cursors
-            .entry(name.clone())
-            .or_insert(DurableCursor { next, ..DurableCursor::default() })
-            .readers
-            .insert(id);
+        let cursor =
+            cursors.entry(name.clone()).or_insert(DurableCursor { next, ..DurableCursor::default() });
+        cursor.readers.insert(id);
+        let next = cursor.next;
+        let skipped = if in_partitions { cursor.versions.join(id, &names) } else { Vec::new() };
+        for (sequence, partition) in skipped.into_iter().flat_map(|(name, first)| log.find(name, first..next))
+        {
+            cursor.queue(sequence, partition);
+        }
+        bus.stored.notify_waiters(); // the partitions are shared anew
     }
     let reader = BusReader {
         bus: bus.clone(),
         membership: membership.clone(),
         id,
         durable,
-        names: spec.names.into_iter().collect(),
+        names,
         consume,
         slots: Arc::new(Semaphore::new(spec.in_flight_max.clamp(1, LOG_MAX))),
-        progress: bus.reader(jobs),
-        until: log.last(),
-        jobs,
+        progress: bus.reader(),
         in_partitions,
-        early: Arc::default(),
+        replay: Some(ReplayRound { until: log.last(), ..ReplayRound::default() }),
     };
     tokio::spawn(reader.run());
 }
 
-/// Under which name its place is kept; a view has none.
-pub(super) fn durable(node: &NodeIdentity, subscription: &Subscription) -> Option<String> {
+/// Under which name its place among the events is kept; a view has none.
+fn durable(node: &NodeIdentity, subscription: &Subscription) -> Option<String> {
     match subscription {
         Subscription::Node => Some(format!("{}__{}", node.service, node.node)),
         Subscription::Group(group) => Some(format!("{}__group__{group}", node.service)),
-        Subscription::Jobs => Some(format!("{}__jobs", node.service)),
-        Subscription::View => None,
+        Subscription::View | Subscription::Jobs => None,
     }
 }
 
 impl BusReader {
-    async fn run(self) {
-        let mut own = DurableCursor { next: 1, ..DurableCursor::default() };
-        let mut caught_up = false;
-        let membership = self.membership.clone();
+    async fn run(mut self) {
+        let mut own = DurableCursor { next: self.bus.events.first(), ..DurableCursor::default() };
+        let (mut rounds, mut round_began) = (CatchUpRounds::default(), Instant::now());
+        let (bus, membership) = (self.bus.clone(), self.membership.clone());
         let mut left = pin!(membership.left());
         loop {
             let slot = tokio::select! {
@@ -122,131 +134,148 @@ impl BusReader {
                 () = &mut left => return,
                 slot = self.slots.clone().acquire_owned() => slot.expect("the semaphore is never closed"),
             };
-            let mut stored = pin!(self.bus.stored.notified());
+            let mut stored = pin!(bus.stored.notified());
             stored.as_mut().enable(); // before the look, so that no event is missed
             if let Some(taken) = self.take(&mut own) {
                 self.hand_over(taken, slot);
                 continue;
             }
             drop(slot);
-            if !caught_up {
-                caught_up = true;
-                self.tell_caught_up();
-            }
+            let round_ended = async {
+                match &self.replay {
+                    Some(round) => round.early.rest().await,
+                    None => std::future::pending().await,
+                }
+            };
             tokio::select! {
                 biased;
                 () = &mut left => return,
-                () = stored => {}
+                () = round_ended => {}
+                () = stored => continue,
             }
+            let took = std::mem::replace(&mut round_began, Instant::now()).elapsed();
+            self.end_round(self.durable.is_some() || rounds.is_last(took));
         }
     }
 
-    /// Tells when what was stored at the start is handled. A task, because newer events do not wait for it.
-    fn tell_caught_up(&self) {
-        let (early, membership, consume) =
-            (self.early.clone(), self.membership.clone(), self.consume.clone());
-        tokio::spawn(async move {
-            tokio::select! {
-                biased;
-                () = membership.left() => {}
-                () = early.rest() => consume.caught_up(),
-            }
+    /// Tells the consumer that it has caught up, or starts a round for what was published meanwhile.
+    fn end_round(&mut self, is_last: bool) {
+        let ended = self.replay.take().filter(|_| !is_last);
+        self.replay = ended.map(|ended| ReplayRound {
+            until: self.bus.events.last(),
+            early: ended.late,
+            late: ended.early,
         });
+        if is_last {
+            self.consume.caught_up();
+        }
     }
 
     /// The next event this consumer wants. Members of a group share the cursor, so each event has one taker.
     fn take(&self, own: &mut DurableCursor) -> Option<TakenEvent> {
-        let mut cursors = self.bus.cursors.lock();
+        let (events, mut cursors) = (&self.bus.events, self.bus.cursors.lock());
         let cursor = match &self.durable {
             Some(name) => cursors.entry(name.clone()).or_default(),
             None => own,
         };
         loop {
-            if let Some((partition, sequence)) = cursor.partitions.take(self.id, &cursor.readers) {
-                match self.bus.log(self.jobs).get(sequence) {
-                    Ok((found, event)) if found == sequence => {
-                        return Some(self.taken(sequence, event, Some(partition)));
-                    }
-                    // it was pushed out of the log meanwhile
-                    _ => {
-                        cursor.partitions.settle(partition, sequence, true);
-                    }
+            let able = |sequence| cursor.versions.able(&cursor.readers, events, sequence);
+            if let Some((partition, sequence)) = cursor.partitions.take(self.id, able) {
+                if let Some(taken) = self.take_queued(cursor, sequence, Some(partition)) {
+                    return Some(taken);
                 }
-                continue;
-            }
-            let again = cursor.again_for(self.id);
-            let (sequence, event) = match self.bus.log(self.jobs).get(again.unwrap_or(cursor.next)) {
-                Ok(next) => next,
-                Err(last) => {
-                    cursor.next = cursor.next.max(last + 1); // beyond what was settled and is gone
-                    self.progress.set(last);
-                    return None;
+                if cursor.partitions.settle(partition, sequence, true) {
+                    self.bus.stored.notify_waiters(); // the next one may be for another member
                 }
-            };
-            match again {
-                None => cursor.next = sequence + 1,
-                Some(gone) if gone != sequence => continue, // it was pushed out of the log meanwhile
-                Some(_) => {}
-            }
-            let (_, message) = &event;
-            if !self.names.contains(message.name) {
-                continue;
-            }
-            if self.in_partitions && message.partition != PARTITION_UNKEYED {
-                cursor.partitions.wait(message.partition, sequence);
-                if cursor.readers.len() > 1 {
-                    self.bus.stored.notify_waiters(); // it may be for another member
+            } else if let Some(sequence) = cursor.again_for(self.id, events) {
+                if let Some(taken) = self.take_queued(cursor, sequence, None) {
+                    return Some(taken);
                 }
-                continue;
+            } else {
+                let (sequence, event) = self.read_on(cursor)?;
+                let Outgoing { name, partition, .. } = event.1;
+                let is_keyed = self.in_partitions && partition != PARTITION_UNKEYED;
+                if self.names.contains(name) && !is_keyed {
+                    return Some(self.taken(sequence, event, None));
+                }
+                self.queue(cursor, sequence, (name, partition));
             }
-            return Some(self.taken(sequence, event, None));
         }
     }
 
+    /// Moves the cursor to the next event in the log.
+    fn read_on(&self, cursor: &mut DurableCursor) -> Option<(u64, (SystemTime, Outgoing))> {
+        let (sequence, event) =
+            self.bus.events.get(cursor.next).inspect_err(|last| self.progress.set(*last)).ok()?;
+        if sequence > cursor.next {
+            self.report_dropped(cursor.next, sequence - 1);
+        }
+        cursor.next = sequence + 1;
+        Some((sequence, event))
+    }
+
+    /// Leaves a group's event for the member whose turn it is, or notes that no member has a handler for it.
+    fn queue(&self, cursor: &mut DurableCursor, sequence: u64, (name, partition): (&'static str, u8)) {
+        if !self.in_partitions {
+            return;
+        }
+        if !cursor.versions.is_handled(name) {
+            return cursor.versions.skip(name, sequence);
+        }
+        cursor.queue(sequence, partition);
+        if cursor.readers.len() > 1 {
+            self.bus.stored.notify_waiters(); // it may be for another member
+        }
+    }
+
+    /// Takes an event that waited. `None`: the log has dropped it, or its handler has gone meanwhile.
+    fn take_queued(
+        &self,
+        cursor: &mut DurableCursor,
+        sequence: u64,
+        partition: Option<u8>,
+    ) -> Option<TakenEvent> {
+        let Some((_, event)) = self.bus.events.get(sequence).ok().filter(|(found, _)| *found == sequence)
+        else {
+            self.report_dropped(sequence, sequence);
+            return None;
+        };
+        if !self.names.contains(event.1.name) {
+            cursor.versions.skip(event.1.name, sequence);
+            return None;
+        }
+        Some(self.taken(sequence, event, partition))
+    }
+
+    fn report_dropped(&self, first: u64, last: u64) {
+        self.consume.notice(StreamNotice::Gap(StreamGap::Expired { first, last }));
+    }
+
     fn taken(&self, sequence: u64, event: (SystemTime, Outgoing), partition: Option<u8>) -> TakenEvent {
-        let early = (sequence <= self.until).then(|| self.early.enter());
-        let underway = [Some(self.bus.pending.enter()), Some(self.membership.in_hand.enter()), early];
+        let round = self
+            .replay
+            .as_ref()
+            .map(|round| if sequence <= round.until { &round.early } else { &round.late });
+        let underway = [
+            Some(self.bus.pending.enter()),
+            Some(self.membership.in_hand.enter()),
+            round.map(PendingWork::enter),
+        ];
         TakenEvent { sequence, partition, event, underway }
     }
 
     fn hand_over(&self, taken: TakenEvent, slot: OwnedSemaphorePermit) {
-        let TakenEvent { sequence, partition, event: (stored, event), underway } = taken;
-        let incoming = Incoming {
-            name: event.name.into(),
-            payload: event.payload,
-            envelope: event.envelope,
-            received: Instant::now(),
-            position: Some(Position { epoch: self.bus.epoch.0, sequence }),
-            stored: Some(stored),
-        };
-        // Handed over here and not in the task: the order of the calls is the order of the stream.
-        let mut settling = vec![begin(&|| self.consume.consume(incoming.clone()))];
-        if self.bus.faults.delivers_twice() {
-            settling.push(begin(&|| self.consume.consume(incoming.clone())));
-        }
-        let (bus, membership, durable, id) =
-            (self.bus.clone(), self.membership.clone(), self.durable.clone(), self.id);
-        let (consume, jobs) = (self.consume.clone(), self.jobs);
+        let TakenEvent { sequence, partition, event, underway } = taken;
+        let delivery = deliver(&self.bus, &self.membership, &self.consume, sequence, event);
+        let (bus, durable, id) = (self.bus.clone(), self.durable.clone(), self.id);
         tokio::spawn(async move {
-            let work = async {
-                let mut settled = join_all(settling).await;
-                if bus.faults.redelivers() {
-                    settled.push(begin(&|| consume.consume(incoming.clone())).await);
-                }
-                if settled.contains(&Settled::HandBack) { Settled::HandBack } else { Settled::Done }
-            };
-            let settled = membership.unless_cut(work).await;
-            if let Some(settled) = settled {
-                membership.count(settled);
-            }
+            let settled = delivery.await;
             if let (Some(partition), Some(name)) = (partition, &durable) {
                 let mut cursors = bus.cursors.lock();
                 let done = settled == Some(Settled::Done);
                 if cursors.entry(name.clone()).or_default().partitions.settle(partition, sequence, done) {
                     bus.stored.notify_waiters(); // the partition is free for another member
                 }
-            } else if settled == Some(Settled::Done) && jobs {
-                bus.jobs.remove(sequence);
             } else if settled != Some(Settled::Done)
                 && let Some(name) = durable
             {
@@ -261,9 +290,46 @@ impl BusReader {
 impl Drop for BusReader {
     fn drop(&mut self) {
         if let Some(name) = &self.durable {
-            self.bus.cursors.lock().entry(name.clone()).or_default().readers.remove(&self.id);
+            if let Some(cursor) = self.bus.cursors.lock().get_mut(name) {
+                cursor.readers.remove(&self.id);
+                cursor.versions.leave(self.id);
+            }
             self.bus.stored.notify_waiters(); // what it handed back may be for the last one that is left
         }
+    }
+}
+
+/// Hands a stored message over, with the faults of the bus. The result is `None` if the node was cut off first.
+pub(super) fn deliver(
+    bus: &Arc<BusHub>,
+    membership: &Arc<BusMembership>,
+    consume: &Arc<dyn Consume>,
+    sequence: u64,
+    (stored, message): (SystemTime, Outgoing),
+) -> impl Future<Output = Option<Settled>> + Send + use<> {
+    let incoming = Incoming {
+        name: message.name.into(),
+        payload: message.payload,
+        envelope: message.envelope,
+        received: Instant::now(),
+        position: Some(Position { epoch: bus.epoch.0, sequence }),
+        stored: Some(stored),
+    };
+    // Handed over here and not in the future: the order of the calls is the order of the stream.
+    let mut settling = vec![begin(&|| consume.consume(incoming.clone()))];
+    if bus.faults.delivers_twice() {
+        settling.push(begin(&|| consume.consume(incoming.clone())));
+    }
+    let (bus, membership, consume) = (bus.clone(), membership.clone(), consume.clone());
+    async move {
+        let work = async {
+            let mut settled = join_all(settling).await;
+            if bus.faults.redelivers() {
+                settled.push(begin(&|| consume.consume(incoming.clone())).await);
+            }
+            if settled.contains(&Settled::HandBack) { Settled::HandBack } else { Settled::Done }
+        };
+        membership.unless_cut(work).await.inspect(|settled| membership.count(*settled))
     }
 }
 

@@ -64,7 +64,7 @@ impl Bus {
 
     /// The enqueued commands of type `C` that are due and not settled, oldest first.
     pub fn enqueued<C: Message>(&self) -> Vec<C> {
-        let jobs = self.bus.jobs.all().into_iter().filter(|job| job.name == C::NAME);
+        let jobs = self.bus.jobs.log.all().into_iter().filter(|job| job.name == C::NAME);
         jobs.filter_map(|job| value(job.payload)).collect()
     }
 

@@ -35,7 +35,8 @@ impl Transport {
         };
         let mut headers = wire::headers(&message.envelope, codec);
         let id = message.envelope.id();
-        let subject = match due.filter(|due| *due > SystemTime::now()) {
+        let due = due.filter(|due| *due > SystemTime::now());
+        let subject = match due {
             None => at(StreamSource::Jobs)?,
             Some(due) => {
                 wire::insert(&mut headers, SCHEDULE, &format!("@at {}", rfc3339(due)?));
@@ -44,6 +45,8 @@ impl Transport {
                 names.schedule(id)
             }
         };
+        let source = if due.is_some() { StreamSource::Due } else { StreamSource::Jobs };
+        self.server.jobs.announce(&self.server.link, names, source, message.name);
         self.server.publisher.publish(&subject, &id.to_string(), headers, payload, deadline).await
     }
 

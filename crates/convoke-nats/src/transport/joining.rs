@@ -16,6 +16,7 @@ use crate::{
     consumer::EventConsumer,
     denied::DeniedSubject,
     discovery_responder::DiscoveryResponder,
+    jobs::JobSupervisor,
     max_deliver::MaxDeliverWatch,
     partitions::{GroupMembers, PartitionRebalancer},
     responder::RequestResponder,
@@ -117,7 +118,7 @@ impl Transport {
             return Err(TransportError::new(TransportErrorKind::Refused, text));
         }
         let mut attached = Vec::new();
-        if spec.subscription != Subscription::View {
+        if matches!(spec.subscription, Subscription::Node | Subscription::Group(_)) {
             let replayed = names.replay_consumer(&spec.subscription);
             let bound = spec.in_flight_max.min(REPLAYS_IN_FLIGHT_MAX);
             let spec = ConsumeSpec { in_flight_max: bound, ..spec.clone() };
@@ -129,18 +130,14 @@ impl Transport {
                 None,
             )?);
         }
-        // Several consumers read for a group, and share one bound. Those of jobs have one each: due commands would else wait
-        // behind long ones here, while another node could run them.
+        // Several consumers read for a group, and share one bound.
         let room = Some(Arc::new(Semaphore::new(spec.in_flight_max.clamp(1, Semaphore::MAX_PERMITS))));
-        let (sources, room): (&[_], _) = match spec.subscription {
-            Subscription::Jobs => (&[StreamSource::Jobs, StreamSource::Due], None),
-            Subscription::Group(_) => (&[StreamSource::Events], room),
-            Subscription::Node | Subscription::View => (&[StreamSource::Events], None),
+        let (source, room) = match spec.subscription {
+            Subscription::Jobs => (StreamSource::Jobs, None),
+            Subscription::Group(_) => (StreamSource::Events, room),
+            Subscription::Node | Subscription::View => (StreamSource::Events, None),
         };
-        for &source in sources {
-            let (spec, consume) = (spec.clone(), Arc::clone(&consume));
-            attached.push(self.start_consumer(source, spec, consume, &name, room.clone())?);
-        }
+        attached.push(self.start_consumer(source, spec, consume, &name, room)?);
         if !self.server.link.is_connected() {
             return Ok(());
         }
@@ -189,6 +186,7 @@ impl Transport {
             Subscription::Group(group) if source == StreamSource::Events => {
                 OwnedTask::spawn(self.rebalancer(consumer, group)?.run(attached))
             }
+            Subscription::Jobs => OwnedTask::spawn(JobSupervisor::new(consumer).run(attached)),
             _ => OwnedTask::spawn(consumer.run(attached)),
         };
         self.tasks().loops.push(running);

@@ -12,7 +12,7 @@ use convoke_testing::eventually;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::support::{Recorder, config, consume, event, identity, publish, soon, up};
+use crate::support::{Recorder, command, config, consume, event, identity, publish, soon, up};
 
 const PLACED: &str = "orders.placed.v1";
 const EVENTS: &str = "CONVOKE_EVENTS";
@@ -41,6 +41,25 @@ async fn a_node_that_attaches_again_gets_nothing_from_before_its_first_start() {
     publish(&publisher, PLACED, 3..4).await;
     seen.has_seen(1).await;
     assert_eq!(seen.texts(), ["3"]);
+}
+
+#[tokio::test]
+async fn nodes_that_create_the_consumer_of_a_command_at_the_same_time_share_it() {
+    let Some(cluster) = NatsCluster::start_or_skip("a consumer on demand").await else { return };
+    let (nodes, seen) =
+        ([node(&cluster.url(), "n1").await, node(&cluster.url(), "n2").await], Recorder::new());
+    for node in &nodes {
+        consume(node, Subscription::Jobs, &["orders.place.v1"], seen.clone()).await;
+    }
+    for n in 0..20 {
+        let due = (n % 2 == 0).then(|| std::time::SystemTime::now() + Duration::from_millis(300));
+        nodes[0]
+            .enqueue(command("orders.place.v1", &n.to_string()), due, soon(10))
+            .await
+            .expect("it is stored");
+    }
+    seen.has_seen(20).await;
+    assert_eq!(seen.texts().len(), 20);
 }
 
 #[tokio::test]

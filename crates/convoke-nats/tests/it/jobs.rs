@@ -5,16 +5,12 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use convoke_core::backend::transport::{
-    NodeIdentity, Settled, Subscription, Transport as _, TransportErrorKind,
-};
+use convoke_core::backend::transport::{Settled, Subscription, Transport as _, TransportErrorKind};
 use convoke_nats::Transport;
 use convoke_testing::eventually;
 use tokio::time::Instant;
 
-use crate::support::{
-    Recorder, command, config, connect, consume, identity, node, server, soon, stored, try_consume, up,
-};
+use crate::support::{Recorder, command, config, consume, identity, node, server, soon, stored};
 
 const PLACE: &str = "orders.place.v1";
 const SHIP: &str = "orders.ship.v1";
@@ -173,31 +169,19 @@ async fn a_job_that_takes_longer_than_the_ack_wait_stays_with_its_node() {
 }
 
 #[tokio::test]
-async fn a_command_that_two_services_handle_is_refused_with_a_sentence() {
-    let Some(server) = server("two services").await else { return };
-    let one = node(&server.url(), "n1").await;
-    handle(&one, &[PLACE, SHIP], &Recorder::new()).await;
-    let other = connect(&server.url()).await;
-    let identity = NodeIdentity { service: "shipping".to_owned(), ..identity("n2") };
-    other.open(&identity).await.expect("it opens");
-    let error =
-        try_consume(&other, Subscription::Jobs, &[SHIP], Recorder::new()).await.expect_err("two handlers");
-    assert_eq!(error.kind(), TransportErrorKind::Refused);
-    let text = error.to_string();
-    assert!(text.contains("another service than shipping") && text.contains(SHIP), "{text}");
-    up(&one).await;
-}
-
-#[tokio::test]
 async fn an_older_node_leaves_a_command_it_does_not_know_to_a_newer_one() {
     let Some(server) = server("two versions").await else { return };
     let (older, newer) = (node(&server.url(), "n1").await, node(&server.url(), "n2").await);
     let (old, new) = (Recorder::new(), Recorder::new());
     handle(&older, &[PLACE], &old).await;
-    handle(&newer, &[PLACE, SHIP], &new).await; // the consumer, which they share, gets both from now on
+    handle(&newer, &[PLACE, SHIP], &new).await;
     for n in 0..40 {
         enqueue(&older, SHIP, &n.to_string(), None).await;
     }
     new.has_seen(40).await;
     assert_eq!(old.texts(), Vec::<String>::new());
+    let client = async_nats::connect(server.url()).await.expect("a client");
+    let stream = async_nats::jetstream::new(client).get_stream("CONVOKE_JOBS").await.expect("a stream");
+    let consumer = stream.consumer_info("any-service__command__orders~ship~v1").await.expect("a consumer");
+    assert_eq!(consumer.delivered.consumer_sequence, 40, "the older node used up no delivery");
 }

@@ -7,9 +7,11 @@ mod support;
 
 mod checkpoints;
 mod client;
+mod dead_letters;
 mod discovery;
 mod events;
 mod given_up;
+mod job_consumers;
 mod jobs;
 mod leaving;
 mod links;

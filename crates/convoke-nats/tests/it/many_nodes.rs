@@ -16,6 +16,7 @@ use serde_json::Value;
 use crate::support::{Recorder, command, config, connect, consume, event, identity, node, server, soon, up};
 
 const PLACE: &str = "orders.place.v1";
+const PLACE_CONSUMER: &str = "any-service__command__orders~place~v1";
 const PLACED: &str = "orders.placed.v1";
 const RECORD: &str = "$KV.CONVOKE_NODES.partitions.orders.billing";
 /// As many nodes share the keyed events of a group; the others wait.
@@ -232,7 +233,7 @@ async fn what_all_nodes_have_in_hand_may_be_bounded_and_who_starts_last_decides(
     let client = async_nats::connect(server.url()).await.expect("a client");
     let stream = async_nats::jetstream::new(client).get_stream("CONVOKE_JOBS").await.expect("a stream");
     eventually_within(Duration::from_secs(10), "three are in hand, and others wait", || async {
-        let info = stream.consumer_info("orders__jobs").await.expect("a consumer");
+        let info = stream.consumer_info(PLACE_CONSUMER).await.map_err(|error| error.to_string())?;
         let at_its_bound = info.num_ack_pending == 3 && info.num_pending == 17 && info.num_waiting > 0;
         if at_its_bound { Ok(()) } else { Err(format!("{info:?}")) }
     })
@@ -248,18 +249,21 @@ async fn what_all_nodes_have_in_hand_may_be_bounded_and_who_starts_last_decides(
 async fn more_nodes_may_ask_for_work_than_a_server_lets_by_default() {
     let Some(server) = server("many requests").await else { return };
     let one = node(&server.url(), "n1").await;
-    consume(&one, Subscription::Jobs, &[PLACE], stuck()).await;
+    let seen = stuck();
+    consume(&one, Subscription::Jobs, &[PLACE], seen.clone()).await;
+    publish_work(&one, &Subscription::Jobs, 0..1).await;
+    seen.has_seen(1).await;
     let client = async_nats::connect(server.url()).await.expect("a client");
     let _answers = client.subscribe("answers").await.expect("room");
     for _ in 0..600 {
-        let (next, request) =
-            ("$JS.API.CONSUMER.MSG.NEXT.CONVOKE_JOBS.orders__jobs", r#"{"batch":1,"expires":30000000000}"#);
+        let next = format!("$JS.API.CONSUMER.MSG.NEXT.CONVOKE_JOBS.{PLACE_CONSUMER}");
+        let request = r#"{"batch":1,"expires":30000000000}"#;
         client.publish_with_reply(next, "answers", request.into()).await.expect("it is sent");
     }
     let stream = async_nats::jetstream::new(client).get_stream("CONVOKE_JOBS").await.expect("a stream");
     eventually_within(Duration::from_secs(10), "all requests wait", || async {
-        let waiting = stream.consumer_info("orders__jobs").await.expect("a consumer").num_waiting;
-        if waiting == 601 { Ok(()) } else { Err(waiting) }
+        let waiting = stream.consumer_info(PLACE_CONSUMER).await.expect("a consumer").num_waiting;
+        if waiting > 600 { Ok(()) } else { Err(waiting) }
     })
     .await;
 }

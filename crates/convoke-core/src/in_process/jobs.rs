@@ -1,0 +1,158 @@
+//! Enqueued commands: one queue for each type, shared by all nodes that handle it.
+use std::{
+    collections::{BTreeMap, HashMap},
+    pin::pin,
+    sync::Arc,
+};
+
+use tokio::sync::Notify;
+
+use super::{
+    bus::BusHub,
+    consumer::deliver,
+    log::BusLog,
+    member::{BusMembership, PendingItem},
+};
+use crate::{Consume, ConsumeSpec, Outgoing, Receipt, Settled, backend::sync::Mutex};
+
+/// The enqueued commands of a bus that are due and not settled.
+#[derive(Default)]
+pub(super) struct BusJobs {
+    pub(super) log: BusLog,
+    queues: Mutex<JobQueues>,
+}
+
+#[derive(Default)]
+struct JobQueues {
+    /// The sequence numbers that wait for a node, each with the reader that handed it back. No queue is empty.
+    waiting: HashMap<&'static str, BTreeMap<u64, Option<u64>>>,
+    /// The readers of each command, and their services.
+    readers: HashMap<&'static str, BTreeMap<u64, String>>,
+}
+
+impl BusJobs {
+    /// Stores a command, or returns `None` if there are too many.
+    pub(super) fn push(&self, message: Outgoing) -> Option<Receipt> {
+        let (mut queues, name) = (self.queues.lock(), message.name);
+        let receipt = self.log.push_if_room(message)?;
+        if !receipt.duplicate {
+            queues.waiting.entry(name).or_default().insert(receipt.sequence, None);
+        }
+        Some(receipt)
+    }
+
+    /// Returns `true` if a command waits that a running node handles.
+    pub(super) fn is_behind(&self) -> bool {
+        let queues = self.queues.lock();
+        queues.waiting.keys().any(|name| queues.readers.get(name).is_some_and(|readers| !readers.is_empty()))
+    }
+
+    /// The number of waiting commands that a service handles.
+    pub(super) fn waiting_for(&self, service: &str) -> usize {
+        let queues = self.queues.lock();
+        let handles = |name| queues.readers.get(name).is_some_and(|all| all.values().any(|of| of == service));
+        queues.waiting.iter().filter(|(name, _)| handles(*name)).map(|(_, queue)| queue.len()).sum()
+    }
+}
+
+/// Takes the commands that one node handles.
+struct JobReader {
+    bus: Arc<BusHub>,
+    membership: Arc<BusMembership>,
+    id: u64,
+    consume: Arc<dyn Consume>,
+    /// Applies to each type, so that the backlog of one delays no other.
+    in_flight_max: usize,
+    in_flight: Arc<JobsInFlight>,
+}
+
+#[derive(Default)]
+struct JobsInFlight {
+    by_name: Mutex<HashMap<&'static str, usize>>,
+    settled: Notify,
+}
+
+pub(super) fn start(
+    bus: &Arc<BusHub>,
+    membership: &Arc<BusMembership>,
+    spec: ConsumeSpec,
+    consume: Arc<dyn Consume>,
+) {
+    let id = bus.reader_id();
+    let mut queues = bus.jobs.queues.lock();
+    for name in spec.names {
+        queues.readers.entry(name).or_default().insert(id, membership.identity.service.clone());
+    }
+    drop(queues);
+    let (bus, membership, in_flight_max) = (bus.clone(), membership.clone(), spec.in_flight_max.max(1));
+    tokio::spawn(JobReader { bus, membership, id, consume, in_flight_max, in_flight: Arc::default() }.run());
+}
+
+impl JobReader {
+    async fn run(self) {
+        let mut left = pin!(self.membership.left());
+        while self.membership.is_here() {
+            let mut stored = pin!(self.bus.stored.notified());
+            stored.as_mut().enable(); // before the look, so that no command is missed
+            if let Some((name, sequence, underway)) = self.take() {
+                self.hand_over(name, sequence, underway);
+                tokio::task::consume_budget().await;
+                continue;
+            }
+            tokio::select! {
+                biased;
+                () = &mut left => return,
+                () = stored => {}
+                () = self.in_flight.settled.notified() => {}
+            }
+        }
+    }
+
+    /// Takes the oldest command that this node may run. It leaves what it handed back to other readers, if there are any.
+    fn take(&self) -> Option<(&'static str, u64, [PendingItem; 2])> {
+        let mut queues = self.bus.jobs.queues.lock();
+        let mut in_flight = self.in_flight.by_name.lock();
+        let candidates = queues.waiting.iter().filter_map(|(name, queue)| {
+            let readers = queues.readers.get(name).filter(|readers| readers.contains_key(&self.id))?;
+            if in_flight.get(name).is_some_and(|count| *count >= self.in_flight_max) {
+                return None;
+            }
+            let (sequence, _) = queue.iter().find(|(_, by)| readers.len() == 1 || **by != Some(self.id))?;
+            Some((*sequence, *name))
+        });
+        let (sequence, name) = candidates.min()?;
+        let queue = queues.waiting.get_mut(name)?;
+        queue.remove(&sequence);
+        if queue.is_empty() {
+            queues.waiting.remove(name);
+        }
+        *in_flight.entry(name).or_default() += 1;
+        Some((name, sequence, [self.bus.pending.enter(), self.membership.in_hand.enter()]))
+    }
+
+    fn hand_over(&self, name: &'static str, sequence: u64, underway: [PendingItem; 2]) {
+        let (_, job) = self.bus.jobs.log.get(sequence).expect("a command is kept until it is settled");
+        let delivery = deliver(&self.bus, &self.membership, &self.consume, sequence, job);
+        let (bus, in_flight, id) = (self.bus.clone(), self.in_flight.clone(), self.id);
+        tokio::spawn(async move {
+            if delivery.await == Some(Settled::Done) {
+                bus.jobs.log.remove(sequence);
+            } else {
+                bus.jobs.queues.lock().waiting.entry(name).or_default().insert(sequence, Some(id));
+                bus.stored.notify_waiters();
+            }
+            in_flight.by_name.lock().entry(name).and_modify(|count| *count -= 1);
+            in_flight.settled.notify_one();
+            drop(underway);
+        });
+    }
+}
+
+impl Drop for JobReader {
+    fn drop(&mut self) {
+        for readers in self.bus.jobs.queues.lock().readers.values_mut() {
+            readers.remove(&self.id);
+        }
+        self.bus.stored.notify_waiters(); // what the last reader handed back is now for that reader
+    }
+}

@@ -1,0 +1,116 @@
+//! Reads the enqueued commands of one type from one stream.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{
+    ATTACH_BACKOFF, AttachedConsumer, CEILING, ConsumerCursor, EventConsumer, IN_HAND, declaration,
+    session::SessionEnd,
+};
+use crate::{
+    api::{self, ApiError},
+    jobs::{AttachFailure, JobQueue, JobWindow, SERVICE_METADATA},
+};
+
+/// How long the server keeps a consumer that no node reads. Its commands stay; only their delivery counts are lost.
+const UNREAD_MAX: Duration = Duration::from_hours(24);
+/// The settings that a node updates when it first attaches: the nodes of two services may share the consumer.
+const UPDATED: [&str; 3] = [CEILING, IN_HAND, "ack_wait"];
+
+#[derive(Deserialize)]
+struct KnownConsumer {
+    config: Value,
+}
+
+impl EventConsumer {
+    /// Runs until the node leaves. A failure to attach shows in health, and affects neither the node nor its other queues.
+    pub(crate) async fn read_jobs(self, queue: JobQueue, window: JobWindow) {
+        let mut cursor = ConsumerCursor { window: Some(window), ..ConsumerCursor::default() };
+        let (mut backoff, mut failed_before) = (ATTACH_BACKOFF, false);
+        while self.streams_ready().await {
+            let attached = tokio::select! {
+                biased;
+                () = self.told_to_end() => return,
+                attached = self.attach_jobs(&queue, &mut cursor) => attached,
+            };
+            // A single failure is no news: another node may have created the consumer at the same time.
+            let repeats = std::mem::replace(&mut failed_before, attached.is_err());
+            match attached {
+                Ok(consumer) => {
+                    backoff.reset();
+                    self.server.jobs.attached(&queue);
+                    if matches!(self.session(consumer, &mut cursor).await, SessionEnd::Left) {
+                        return;
+                    }
+                    tracing::debug!(consumer = self.name, "the consumer is attached again");
+                }
+                Err(failure) if repeats => self.server.jobs.attach_failed(&queue, &failure),
+                Err(_) => {}
+            }
+            tokio::select! {
+                () = tokio::time::sleep(backoff.next_pause()) => {}
+                () = self.told_to_end() => return,
+            }
+        }
+    }
+
+    async fn attach_jobs(
+        &self,
+        queue: &JobQueue,
+        cursor: &mut ConsumerCursor,
+    ) -> Result<AttachedConsumer, AttachFailure> {
+        let _turn = self.server.jobs.attaching.acquire().await; // the semaphore is never closed
+        let stream = self.names.stream(self.source);
+        let state = self.stream_state(&stream, cursor).await;
+        let epoch = state.map_err(|error| AttachFailure::Other(error.to_string()))?.epoch();
+        let declared = self.declare_jobs(&stream, queue, cursor.epoch.is_none()).await;
+        declared.map_err(|error| match error.err_code() {
+            api::FILTERS_OVERLAP => AttachFailure::Covered,
+            api::CONSUMERS_MAX => AttachFailure::Other(format!(
+                "the stream {stream} has reached its limit of consumers, and each type of command needs one; raise \
+                 the server's `default_max_consumers` or the account's `max_consumers`"
+            )),
+            _ => AttachFailure::Other(self.failed(&error).to_string()),
+        })?;
+        cursor.epoch = Some(epoch);
+        Ok(AttachedConsumer {
+            name: self.name.clone(),
+            inbox: self.server.link.client().new_inbox(),
+            epoch,
+            ..AttachedConsumer::default()
+        })
+    }
+
+    /// Creates the consumer if it is missing. Updates it only at the `first` attach, or nodes with different settings would
+    /// undo each other's changes for ever.
+    async fn declare_jobs(&self, stream: &str, queue: &JobQueue, first: bool) -> Result<(), ApiError> {
+        let Self { name, spec, config, names, server, .. } = self;
+        let wanted =
+            declaration(&spec.subscription, name, &[queue.filter(names)], spec.in_flight_max, config);
+        let verb = format!("CONSUMER.INFO.{stream}.{name}");
+        let (mut config, action) = match server.requests.api::<KnownConsumer>(&verb, &Value::Null).await {
+            Ok(KnownConsumer { mut config }) if config.is_object() => {
+                let is_same = UPDATED.iter().all(|setting| config[setting] == wanted[setting])
+                    && config["metadata"][SERVICE_METADATA] == names.service;
+                if is_same || !first {
+                    return Ok(());
+                }
+                UPDATED.into_iter().for_each(|setting| config[setting] = wanted[setting].clone());
+                (config, "update")
+            }
+            Err(error) if error.err_code() != api::CONSUMER_NOT_FOUND => return Err(error),
+            _ => {
+                let mut config = wanted;
+                config["deliver_policy"] = "all".into();
+                config["inactive_threshold"] =
+                    u64::try_from(UNREAD_MAX.as_nanos()).unwrap_or_default().into();
+                (config, "create")
+            }
+        };
+        config["metadata"] = json!({ SERVICE_METADATA: names.service });
+        let body = json!({"stream_name": stream, "config": config, "action": action});
+        server.requests.api::<Value>(&format!("CONSUMER.CREATE.{stream}.{name}"), &body).await.map(drop)
+    }
+}
