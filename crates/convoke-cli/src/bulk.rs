@@ -23,6 +23,8 @@ pub struct BulkResult {
     pub wanted: u64,
     /// The number of messages that it was done to.
     pub done: u64,
+    /// How many of those are replays that wait for a node that is not running. Their dead letters stay.
+    pub waiting: u64,
     /// The number of messages that somebody else took meanwhile, or that never were.
     pub gone: u64,
     /// The number of messages that it could not be done to.
@@ -150,6 +152,14 @@ impl fmt::Display for BulkResult {
         }
         if self.interrupted {
             f.write_str("; interrupted, the rest is untouched")?;
+        }
+        if self.waiting > 0 {
+            let hint = "If a node is gone for good, add `--on NODE`";
+            write!(
+                f,
+                "\nwaiting for a node that is not running: {}. These dead letters stay.\n{hint}.",
+                self.waiting
+            )?;
         }
         self.errors.iter().try_for_each(|error| write!(f, "\n  {error}"))
     }

@@ -1,6 +1,8 @@
 //! The command line.
+mod command_line;
 mod dead;
 mod describe;
+mod group;
 mod messages;
 
 use std::{num::NonZeroU32, path::PathBuf};
@@ -9,8 +11,11 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use convoke_core::Profile;
 use uuid::Uuid;
 
+pub(crate) use command_line::{Action, ExtraCommand};
+pub use command_line::{CommandLine, PruneFlags};
 pub use dead::{BulkFlags, DeadCommand, DeadFilter, ListFlags};
 pub use describe::{ContractsCommand, ContractsFlags, DescribeFlags, DescriptionSource};
+pub use group::GroupCommand;
 pub use messages::{MessageFlags, TIMEOUT_MAX, TailFlags};
 
 use crate::{CommandFailure, database::DatabaseFlag};
@@ -93,6 +98,12 @@ pub enum Run {
         /// What to do with them.
         #[command(subcommand)]
         command: DeadCommand,
+    },
+    /// Consumer groups: shows their progress, and rewinds them after a restore.
+    Group {
+        /// What to do with them.
+        #[command(subcommand)]
+        command: GroupCommand,
     },
     /// Convoke's tables in a service's own database.
     Sql {

@@ -25,7 +25,7 @@ use tokio::{
 };
 
 use crate::{
-    cli::{Cli, Global},
+    cli::{CommandLine, Global},
     settings,
 };
 
@@ -48,7 +48,7 @@ pub fn complete() {
 
 /// The command line with names of messages. Where they stand, flags are hidden: they are offered when nothing else fits.
 fn completed() -> Command {
-    let mut cli = Cli::command();
+    let mut cli = CommandLine::command();
     cli.build(); // so that each command has all its flags
     MESSAGE_ARGUMENTS.into_iter().fold(cli, |cli, (command, argument, kind)| {
         let names = move |typed: &OsStr| candidates(kind, typed);
@@ -98,7 +98,7 @@ async fn live_nodes(global: &Global) -> Option<Vec<NodeAnswer>> {
 /// Reads the connection flags of an unfinished line. Environment variables fill in the rest.
 fn global(line: impl Iterator<Item = OsString>) -> Option<Global> {
     let words = joined(line).into_iter().map(|word| unquoted(&word.to_string_lossy()));
-    let read = Cli::command().ignore_errors(true).try_get_matches_from(words).ok()?;
+    let read = CommandLine::command().ignore_errors(true).try_get_matches_from(words).ok()?;
     Global::from_arg_matches(&read).ok()
 }
 

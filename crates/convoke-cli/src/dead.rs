@@ -11,7 +11,7 @@ use convoke_core::{
 use convoke_nats::{DeadLetters, Transport};
 use tokio::time::Instant;
 
-pub use bulk::{discard, replay};
+pub use bulk::{discard, replay, replay_on};
 pub use shown::{ShownLetter, ShownPage};
 
 use crate::{

@@ -8,6 +8,8 @@
 //! | `convoke nodes`, `top` | who is there, what it handles, and how fast: [`nodes::NodeWatch`] |
 //! | `convoke way` | what became of a message: [`way::MessageWay`] |
 //! | `convoke dead` | dead letters, to look at, to replay and to drop: [`dead::DeadLetterDesk`] |
+//! | `convoke prune` | removes the consumers of nodes that are gone: [`prune::remove_gone_nodes`] |
+//! | `convoke group` | the progress of consumer groups, and rewinding them: [`convoke_nats::ConsumerGroups`] |
 //! | `convoke sql schema` | the tables for nodes in a service's own database: [`cli::SqlDialect::schema`] |
 //! | `convoke outbox` | messages on their way to the broker: [`outbox::ServiceOutbox`] |
 //! | `COMPLETE=bash convoke` | the script for tab completion: [`completion::complete`] |
@@ -24,10 +26,12 @@ pub mod dead;
 pub mod describe;
 pub mod doctor;
 mod failure;
+mod group;
 pub mod messages;
 pub mod nodes;
 pub mod outbox;
 mod print;
+pub mod prune;
 pub mod settings;
 mod table;
 pub mod tail;
@@ -35,7 +39,10 @@ pub mod way;
 
 use std::{num::NonZeroU64, process::ExitCode};
 
-use cli::{Cli, ContractsCommand, DeadCommand, OutboxCommand, Run, SqlCommand, TailFlags};
+use cli::{
+    Action, Cli, CommandLine, ContractsCommand, DeadCommand, ExtraCommand, OutboxCommand, Run, SqlCommand,
+    TailFlags,
+};
 pub use failure::CommandFailure;
 use print::Printer;
 use settings::Settings;
@@ -64,15 +71,61 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// Does what the command line says, and prints what came of it.
+/// Runs any command of the program, and prints its result.
+pub async fn run_command_line(line: CommandLine) -> Exit {
+    match line.0 {
+        Action::Cli(cli) => run(cli).await,
+        Action::ReplayOn { node, flags, global } => {
+            let printer = Printer::new(global.output);
+            let replay = async {
+                let (settings, which) = (settings::load(&global)?, flags.which()?);
+                let desk = dead::DeadLetterDesk::open(&settings).await?;
+                let done = dead::replay_on(&desk, &which, &flags, &node).await?;
+                printer.data(&done, || done.to_string());
+                Ok(done.exit())
+            };
+            finish(replay, true, &printer).await
+        }
+        Action::Extra { command, global } => {
+            let printer = Printer::new(global.output);
+            let extra = async { perform_extra(&command, &settings::load(&global)?, &printer).await };
+            finish(extra, false, &printer).await
+        }
+    }
+}
+
+async fn perform_extra(
+    command: &ExtraCommand,
+    settings: &Settings,
+    printer: &Printer,
+) -> Result<Exit, CommandFailure> {
+    match command {
+        ExtraCommand::Prune(flags) => {
+            let pruned = prune::remove_gone_nodes(settings, flags).await?;
+            printer.data(&pruned, || pruned.to_string());
+            Ok(pruned.exit())
+        }
+    }
+}
+
+/// Runs one of the commands of [`Cli`], and prints its result. [`run_command_line`] knows all commands.
 pub async fn run(cli: Cli) -> Exit {
     let printer = Printer::new(cli.global.output);
-    let done = if cli.command.stops_by_itself() {
-        perform(&cli, &printer).await
+    finish(perform(&cli, &printer), cli.command.stops_by_itself(), &printer).await
+}
+
+/// Waits for a command, and prints its failure. Ctrl-C interrupts it, unless it handles that itself.
+async fn finish(
+    command: impl Future<Output = Result<Exit, CommandFailure>>,
+    stops_by_itself: bool,
+    printer: &Printer,
+) -> Exit {
+    let done = if stops_by_itself {
+        command.await
     } else {
         tokio::select! {
             biased; // who waits for the standard input is interrupted as programs are, before a handler is installed
-            done = perform(&cli, &printer) => done,
+            done = command => done,
             _ = tokio::signal::ctrl_c() => return Exit::Interrupted,
         }
     };
@@ -122,6 +175,7 @@ async fn perform(cli: &Cli, printer: &Printer) -> Result<Exit, CommandFailure> {
             Ok(Exit::Fine)
         }
         Run::Dead { command } => dead_letters(command, &settings, printer).await,
+        Run::Group { command } => group::run(command, &settings, printer).await,
         Run::Sql { command: SqlCommand::Schema { database } } => {
             let schema = database.schema();
             printer.data(&schema, || schema.trim_end().to_owned());

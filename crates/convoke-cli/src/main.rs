@@ -2,7 +2,7 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use convoke_cli::{cli::Cli, completion};
+use convoke_cli::{cli::CommandLine, completion};
 
 fn main() -> ExitCode {
     completion::complete();
@@ -11,5 +11,5 @@ fn main() -> ExitCode {
 
 #[tokio::main(flavor = "current_thread")]
 async fn run() -> ExitCode {
-    convoke_cli::run(Cli::parse()).await.into()
+    convoke_cli::run_command_line(CommandLine::parse()).await.into()
 }

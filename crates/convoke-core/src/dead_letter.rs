@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use tokio::time::Instant;
 
-use crate::{BoxFuture, Incoming, Subscription, TransportError};
+use crate::{BoxFuture, Incoming, Subscription, TransportError, TransportErrorKind};
 
 /// A message that no handler could handle.
 #[derive(Debug, Clone)]
@@ -49,6 +49,25 @@ impl DeadLetter {
     pub fn identity(&self) -> String {
         format!("{}-{}-{}-{}", self.message.envelope.id(), self.target(), self.handler, self.replays)
     }
+
+    /// Returns `true` if no handler could read the message. Such dead letters may fill only half of the store.
+    ///
+    /// A replay never counts, because its dead letter was already stored once. An enqueued command that no node settled
+    /// does count: an unreadable command that was nacked for lack of room cannot be told from it.
+    pub fn is_unreadable(&self) -> bool {
+        let undelivered = self.attempts <= 1 || self.subscription == Subscription::Jobs;
+        self.handler.is_empty() && self.replays == 0 && undelivered
+    }
+
+    /// Returns the dead letter as it is replayed on another node. `None` if it has no other node to go to: it belongs to
+    /// this one, to a group or to an enqueued command.
+    pub fn moved_to(&self, node: &str) -> Option<Self> {
+        (self.subscription == Subscription::Node && self.node != node).then(|| {
+            // The other node's checkpoint and parked keys say nothing about this failure.
+            let message = Incoming { position: None, ..self.message.clone() };
+            Self { message, node: node.to_owned(), holds: false, ..self.clone() }
+        })
+    }
 }
 
 /// The facts that a replayed dead letter carries.
@@ -64,6 +83,18 @@ pub struct Replay {
     pub holds: bool,
     /// True if the letter was dropped: it is not handled, and lets go what is parked behind it.
     pub skip: bool,
+}
+
+/// The result of [`DeadLetters::replay_on`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ReplayOutcome {
+    /// The replay is on its way to a running node, and the dead letter is removed.
+    Sent,
+    /// No running node can take the replay. It waits for one, and the dead letter stays until then.
+    Waiting,
+    /// There is no dead letter with this number.
+    NotFound,
 }
 
 /// A dead letter where it lies.
@@ -166,8 +197,11 @@ pub struct DeadLetterPage {
 /// # Contract
 /// - A replay goes to the handler that gave up, and to nobody else: on the node that failed, to one node of the
 ///   group, to one node of the service whose command it was. It waits for a node that is away.
-/// - A replayed letter is gone once its replay is stored. When both happen twice, after a crash or from two callers,
-///   the handler completes one run all the same. One that gives up again is a new letter, with one replay more.
+/// - A dead letter is removed once its replay is stored for a running node. If none is running, the dead letter stays
+///   until a node has taken the replay.
+/// - If a dead letter is replayed twice, after a crash or by two callers, the handler still completes only one run. A
+///   replay that fails again creates a new dead letter, whose `replays` is one higher.
+/// - If a dead letter that holds a key is evicted, the key is released as if the dead letter had been dropped.
 pub trait DeadLetters: Send + Sync {
     /// Letters behind the number `after`, at most `limit` of them, of at most 1,000. Start with 0.
     fn list<'a>(
@@ -183,8 +217,31 @@ pub trait DeadLetters: Send + Sync {
         number: u64,
         by: Instant,
     ) -> BoxFuture<'_, Result<Option<StoredDeadLetter>, TransportError>>;
-    /// Hands the message to whom gave it up, and takes the letter away. `false`: there is none of this number.
+    /// Sends the message back to the handler that failed. Returns `false` if there is no dead letter with this number.
     fn replay(&self, number: u64, by: Instant) -> BoxFuture<'_, Result<bool, TransportError>>;
+    /// Replays a dead letter as [`replay`](Self::replay) does, and returns whether a node is there to take it.
+    ///
+    /// With `node`, the dead letter of a per-node handler goes to that node instead of the one that failed. Use it if
+    /// that node is gone for good. The handler runs even if `node` has handled the event itself. Dead letters of groups
+    /// and enqueued commands belong to no node, and ignore `node`.
+    ///
+    /// # Errors
+    /// [`TransportErrorKind::Refused`] if `node` is not a running node of the service with per-node handlers. The dead
+    /// letter stays.
+    fn replay_on<'a>(
+        &'a self,
+        number: u64,
+        node: Option<&'a str>,
+        by: Instant,
+    ) -> BoxFuture<'a, Result<ReplayOutcome, TransportError>> {
+        Box::pin(async move {
+            if node.is_some() {
+                let text = "this transport cannot replay a dead letter on another node";
+                return Err(TransportError::new(TransportErrorKind::Refused, text));
+            }
+            Ok(if self.replay(number, by).await? { ReplayOutcome::Sent } else { ReplayOutcome::NotFound })
+        })
+    }
     /// Takes a letter away for good. `false`: there is none of this number.
     fn discard(&self, number: u64, by: Instant) -> BoxFuture<'_, Result<bool, TransportError>>;
 }

@@ -18,6 +18,8 @@ pub(crate) struct OutageLines {
     pub(crate) past_outbox: LogLimit,
     /// Runs whose staged messages were not stored.
     pub(crate) unstored: LogLimit,
+    /// Broker calls that failed and are retried.
+    pub(crate) retried: LogLimit,
 }
 
 /// Lets one log line a second through, with how many occasions it stands for.

@@ -8,7 +8,7 @@ use tokio::{
 use tracing::warn;
 
 use crate::{
-    BoxFuture, Config, NodeIdentity, Stores, Transport, TransportError,
+    BoxFuture, Config, NodeIdentity, Stores, Transport, TransportError, TransportErrorKind,
     backend::backoff::{Backoff, shortened},
     clock::WallClock,
     log_limit::OutageLines,
@@ -20,6 +20,15 @@ pub(crate) const AWAY_PAUSE: Duration = Duration::from_millis(500);
 
 /// The longest time that one call to the broker may take before it is made again.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The reason why [`NodeShared::until_answered`] stopped retrying.
+#[derive(Debug)]
+pub(crate) enum Unanswered {
+    /// The node is stopping.
+    Stopping,
+    /// The broker rejected the call, and would reject it again.
+    Rejected(TransportError),
+}
 
 /// Who a node is, its configuration, its broker and stores, its clock, and whether it stops.
 pub(crate) struct NodeShared {
@@ -49,20 +58,25 @@ impl NodeShared {
         shortened(Backoff::new(first, self.config.backoff_max).after(attempts))
     }
 
-    /// Calls the broker until it answers, however long it is away. `None`: the node stops. `what` is what is tried, for the
-    /// log.
+    /// Retries a broker call for as long as the broker is unavailable. `what` names the call in the log.
     pub(crate) async fn until_answered<'a, T>(
         &self,
         what: &'static str,
         call: impl Fn(Instant) -> BoxFuture<'a, Result<T, TransportError>>,
-    ) -> Option<T> {
+    ) -> Result<T, Unanswered> {
         loop {
-            match call(Instant::now() + CALL_TIMEOUT).await {
-                Ok(answer) => return Some(answer),
-                Err(error) => warn!(%error, what, "the broker cannot do it now, trying again"),
+            let error = match call(Instant::now() + CALL_TIMEOUT).await {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            if is_permanent(error.kind()) {
+                return Err(Unanswered::Rejected(error));
+            }
+            if let Some(calls) = self.outage_lines.retried.count() {
+                warn!(%error, what, calls, "broker call failed; retrying");
             }
             if self.is_stopping() {
-                return None;
+                return Err(Unanswered::Stopping);
             }
             self.pause(AWAY_PAUSE).await;
         }
@@ -74,5 +88,15 @@ impl NodeShared {
             () = sleep(pause) => {}
             () = self.stopping() => {}
         }
+    }
+}
+
+fn is_permanent(kind: TransportErrorKind) -> bool {
+    match kind {
+        TransportErrorKind::TooLarge | TransportErrorKind::Refused | TransportErrorKind::NoRoom => true,
+        TransportErrorKind::NoHandler
+        | TransportErrorKind::Unavailable
+        | TransportErrorKind::Disconnected
+        | TransportErrorKind::TimedOut => false,
     }
 }

@@ -2,6 +2,8 @@
 
 mod account;
 mod consumers;
+mod jobs;
+mod nodes;
 mod server;
 mod stream;
 
@@ -84,6 +86,10 @@ pub async fn check(config: &Config, stores: &StoresConfig) -> Result<Vec<Finding
             findings.extend(consumers::examine(&inbox, &stream, config).await?);
         }
     }
+    if nodes::streams(&names).iter().all(|stream| there.contains(stream)) {
+        findings.extend(nodes::examine(&inbox, &names).await);
+    }
+    findings.extend(jobs::examine(&link, &inbox, &names, &there).await?);
     Ok(findings)
 }
 

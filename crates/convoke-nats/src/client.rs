@@ -21,6 +21,7 @@ pub use events::{EventSubscription, PublishedEvent};
 use crate::{
     Error,
     denied::DeniedSubject,
+    gone_nodes::{self, GoneNode},
     layout::no_name,
     server::ServerAccess,
     subjects::{NodeSubjects, StreamSource},
@@ -54,6 +55,12 @@ pub struct NamespaceClient {
 impl NamespaceClient {
     pub(crate) fn new(namespace: &str, server: ServerAccess) -> Result<Self, Error> {
         Ok(Self { names: NodeSubjects::of_namespace(namespace)?, server })
+    }
+
+    /// Returns the namespace's consumer groups, to inspect or rewind them.
+    #[must_use]
+    pub fn groups(&self) -> crate::ConsumerGroups {
+        crate::ConsumerGroups { names: self.names.clone(), server: self.server.clone() }
     }
 
     /// Sends a command to one node that handles it, and waits for the answer, which is in the codec of the command.
@@ -161,6 +168,26 @@ impl NamespaceClient {
         let subject = self.names.question(service);
         let gathered = gather_answers(&self.server.link, subject.clone(), question, deadline);
         self.unless_denied(&subject, gathered).await?
+    }
+
+    /// Lists the nodes that are not running but still have consumers, replays or parked messages.
+    ///
+    /// A node that is restarting is listed too.
+    ///
+    /// # Errors
+    /// If the server is unavailable, or no node of the namespace has ever started.
+    pub async fn gone_nodes(&self) -> Result<Vec<GoneNode>, Error> {
+        gone_nodes::find(&self.server.requests, &self.names).await
+    }
+
+    /// Deletes the consumers of a node that is gone for good, and returns how many dead letters that created.
+    ///
+    /// The node's pending replays and parked messages become dead letters, which you can replay on another node.
+    ///
+    /// # Errors
+    /// If the node is connected again, or the server is unavailable. Calling it again continues where it stopped.
+    pub async fn remove_gone_node(&self, node: &GoneNode) -> Result<u64, Error> {
+        gone_nodes::remove(&self.server, &self.names, node).await
     }
 
     /// Fails as soon as the server denies the subject or the inbox for the answer: otherwise the caller would wait until the

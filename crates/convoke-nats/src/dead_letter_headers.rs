@@ -8,6 +8,7 @@
 //! | `Convoke-Position` | both: `<epoch> <sequence>` of the message in its first stream |
 //! | `Convoke-Holds` | both, when messages of its key are parked behind it |
 //! | `Convoke-Skip` | on its way back, when it was dropped: it lets go what is parked |
+//! | `Convoke-Letter` | on its way back: the number of its dead letter, if that stays until a node takes the replay |
 //! | `Convoke-Target` | the letter: `node.<node>`, `group.<group>` or `jobs.all` |
 //! | `Convoke-Name` | the parked message: its wire name, which the subjects of letters and replays have |
 //! | `Convoke-Node`, `Convoke-Attempts`, `Convoke-Errors` | the letter |
@@ -35,6 +36,7 @@ const ATTEMPTS: &str = "Convoke-Attempts";
 const REPLAYS: &str = "Convoke-Replays";
 const HOLDS: &str = "Convoke-Holds";
 const SKIP: &str = "Convoke-Skip";
+const LETTER: &str = "Convoke-Letter";
 const POSITION: &str = "Convoke-Position";
 const ERRORS: &str = "Convoke-Errors";
 
@@ -55,18 +57,42 @@ pub(crate) fn parked_headers(letter: &DeadLetter, codec: Codec) -> HeaderMap {
     headers
 }
 
-/// The wire name of a message that is parked.
-pub(crate) fn parked_name(message: &Message) -> &str {
-    text(message.headers.as_ref(), NAME).unwrap_or_default()
+/// Reads a parked message.
+pub(crate) fn read_parked(service: &str, message: &Message) -> DeadLetter {
+    let name = text(message.headers.as_ref(), NAME).unwrap_or_default();
+    read(service, name, 0, SystemTime::UNIX_EPOCH, message).letter
 }
 
-/// The headers of the message that is replayed, or that was dropped and lets go what it holds.
-pub(crate) fn replay_headers(letter: &DeadLetter, codec: Codec, skip: bool) -> HeaderMap {
+/// What a message in the replay stream asks of the node that takes it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum ReplayKind {
+    /// Run the handler.
+    Run,
+    /// Run the handler, then delete the dead letter with this number.
+    RunAndDelete(u64),
+    /// Run nothing, and release what is parked behind the message.
+    Skip,
+}
+
+/// The headers of a message in the replay stream.
+pub(crate) fn replay_headers(letter: &DeadLetter, codec: Codec, kind: ReplayKind) -> HeaderMap {
     let mut headers = headers_of_both(letter, codec, letter.replays.saturating_add(1));
-    if skip {
-        wire::insert(&mut headers, SKIP, "1");
+    match kind {
+        ReplayKind::Run => {}
+        ReplayKind::RunAndDelete(number) => wire::insert(&mut headers, LETTER, &number.to_string()),
+        ReplayKind::Skip => wire::insert(&mut headers, SKIP, "1"),
     }
     headers
+}
+
+/// Reads what a message in the replay stream asks for.
+pub(crate) fn replay_kind(headers: Option<&HeaderMap>) -> ReplayKind {
+    if text(headers, SKIP).is_some() {
+        return ReplayKind::Skip;
+    }
+    text(headers, LETTER)
+        .and_then(|number| number.parse().ok())
+        .map_or(ReplayKind::Run, ReplayKind::RunAndDelete)
 }
 
 fn headers_of_both(letter: &DeadLetter, codec: Codec, replays: u32) -> HeaderMap {

@@ -1,5 +1,9 @@
 //! The dead letters of a namespace, to look at, to replay and to drop.
 
+mod replay;
+mod room;
+mod sweep;
+
 use std::{
     collections::VecDeque,
     fmt,
@@ -11,8 +15,7 @@ use bytes::Bytes;
 use convoke_core::{
     BoxFuture,
     backend::transport::{TransportError, TransportErrorKind},
-    codec::Codec,
-    dead_letter::{DEAD_LETTER_PAGE_MAX, DeadLetterFilter, DeadLetterPage, StoredDeadLetter},
+    dead_letter::{DEAD_LETTER_PAGE_MAX, DeadLetterFilter, DeadLetterPage, ReplayOutcome, StoredDeadLetter},
 };
 use futures_util::StreamExt;
 use serde_json::{Value, json};
@@ -21,10 +24,12 @@ use tokio::time::{Instant, timeout_at};
 use crate::{
     Error,
     api::{self, ApiError},
-    dead_letter_headers,
+    dead_letter_headers, large_payload,
     server::ServerAccess,
-    subjects,
+    subjects::{self, NodeSubjects},
 };
+pub(crate) use replay::ReplayDelivery;
+pub(crate) use room::{DeadLetterRoom, DeadLetterWatch};
 
 /// Most letters and bytes that one look asks for.
 const BATCH_MAX: usize = 256;
@@ -55,7 +60,7 @@ const END_OF_BATCH: u16 = 204;
 /// ```
 #[derive(Clone)]
 pub struct DeadLetters {
-    namespace: String,
+    names: NodeSubjects,
     stream: String,
     server: ServerAccess,
 }
@@ -74,8 +79,11 @@ impl DeadLetters {
                 "the namespace {namespace:?} has 1 to 64 letters, digits, `-` and `_` only"
             )));
         }
-        let stream = format!("{}_DEAD", namespace.to_ascii_uppercase());
-        Ok(Self { namespace: namespace.to_owned(), stream, server })
+        Ok(Self::of(NodeSubjects::of_namespace(namespace)?, server))
+    }
+
+    fn of(names: NodeSubjects, server: ServerAccess) -> Self {
+        Self { stream: names.dead_stream(), names, server }
     }
 
     async fn page(
@@ -94,7 +102,7 @@ impl DeadLetters {
             while let Some(letter) = batch.letters.pop_front() {
                 (seen, scanned) = (letter.number, scanned + 1);
                 if filter.matches(&letter) {
-                    page.letters.push(letter);
+                    page.letters.push(self.with_payload(letter, by).await?);
                 }
                 if page.letters.len() == limit {
                     let more = batch.pending > 0 || !batch.letters.is_empty();
@@ -124,7 +132,7 @@ impl DeadLetters {
             Some(name) => return Err(bad("wire name", name)),
             None => ">",
         };
-        Ok(format!("{}.dead.{service}.{name}", self.namespace))
+        Ok(self.names.dead_of(service, name))
     }
 
     /// The letters of a subject from this number on. Many with one request, which the client's own API has not.
@@ -181,52 +189,23 @@ impl DeadLetters {
             Err(error) if error.kind() == TransportErrorKind::NoHandler => return Err(self.missing()),
             answer => answer?,
         };
-        Ok(if answer.status.is_some() { None } else { self.read(&answer) })
-    }
-
-    async fn send_back(&self, number: u64, by: Instant) -> Result<bool, TransportError> {
-        let Some(letter) = self.one(number, by).await? else { return Ok(false) };
-        self.hand_back(&letter, false, by).await?;
-        self.delete(number, by).await?; // from here on it lies in one place only
-        Ok(true)
-    }
-
-    /// Takes a letter away.
-    async fn take_away(&self, number: u64, by: Instant) -> Result<bool, TransportError> {
-        let Some(letter) = self.one(number, by).await? else { return Ok(false) };
-        if letter.letter.holds {
-            self.hand_back(&letter, true, by).await?;
+        match self.read(&answer).filter(|_| answer.status.is_none()) {
+            Some(letter) => self.with_payload(letter, by).await.map(Some),
+            None => Ok(None),
         }
-        self.delete(number, by).await
     }
 
-    async fn hand_back(
+    /// Fetches a payload that is stored in parts.
+    async fn with_payload(
         &self,
-        letter: &StoredDeadLetter,
-        skip: bool,
+        mut stored: StoredDeadLetter,
         by: Instant,
-    ) -> Result<(), TransportError> {
-        let (codec, payload) = letter
-            .letter
-            .message
-            .payload
-            .encoded(Codec::default())
-            .map_err(|error| TransportError::new(TransportErrorKind::Refused, error))?;
-        let ReplayAddress { subject, mut id } = self.address(letter);
-        if skip {
-            id.insert_str(0, "drop-");
+    ) -> Result<StoredDeadLetter, TransportError> {
+        if !large_payload::restore(&self.server.requests, &self.names, &mut stored.letter.message, by).await?
+        {
+            stored.letter.errors.push("the payload was stored separately, and has expired".to_owned());
         }
-        let headers = dead_letter_headers::replay_headers(&letter.letter, codec, skip);
-        self.server.publisher.publish(&subject, &id, headers, payload, by).await.map(drop)
-    }
-
-    fn address(&self, letter: &StoredDeadLetter) -> ReplayAddress {
-        let (namespace, service, name) = (&self.namespace, &letter.service, &letter.letter.message.name);
-        ReplayAddress {
-            subject: format!("{namespace}.replay.{service}.{}.{name}", letter.letter.target()),
-            // of the failure, not of the letter: two that tell of one failure are one replay
-            id: format!("replay-{service}-{}", letter.letter.identity()),
-        }
+        Ok(stored)
     }
 
     async fn delete(&self, number: u64, by: Instant) -> Result<bool, TransportError> {
@@ -247,7 +226,7 @@ impl DeadLetters {
     fn read(&self, message: &Message) -> Option<StoredDeadLetter> {
         let headers = message.headers.as_ref()?;
         let subject = headers.get("Nats-Subject")?.as_str();
-        let rest = subject.strip_prefix(&*self.namespace)?.strip_prefix(".dead.")?;
+        let rest = subject.strip_prefix(&*self.names.namespace)?.strip_prefix(".dead.")?;
         let (service, name) = rest.split_once('.')?;
         let stored = async_nats::datetime::parse_rfc3339(headers.get("Nats-Time-Stamp")?.as_str()).ok()?;
         let since = Duration::from_nanos(u64::try_from(stored.unix_timestamp_nanos()).ok()?);
@@ -263,12 +242,6 @@ impl DeadLetters {
         let text = format!("there is no stream {}: no node of this namespace has started yet", self.stream);
         TransportError::new(TransportErrorKind::Refused, text)
     }
-}
-
-/// The address of a replay, and its id.
-struct ReplayAddress {
-    subject: String,
-    id: String,
 }
 
 fn header(message: &Message, name: &str) -> Option<u64> {
@@ -293,7 +266,15 @@ impl convoke_core::dead_letter::DeadLetters for DeadLetters {
         Box::pin(self.one(number, by))
     }
     fn replay(&self, number: u64, by: Instant) -> BoxFuture<'_, Result<bool, TransportError>> {
-        Box::pin(self.send_back(number, by))
+        Box::pin(async move { Ok(self.send_back(number, None, by).await? != ReplayOutcome::NotFound) })
+    }
+    fn replay_on<'a>(
+        &'a self,
+        number: u64,
+        node: Option<&'a str>,
+        by: Instant,
+    ) -> BoxFuture<'a, Result<ReplayOutcome, TransportError>> {
+        Box::pin(self.send_back(number, node, by))
     }
     fn discard(&self, number: u64, by: Instant) -> BoxFuture<'_, Result<bool, TransportError>> {
         Box::pin(self.take_away(number, by))

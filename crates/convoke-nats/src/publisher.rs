@@ -1,14 +1,12 @@
 //! Events, enqueued commands and dead letters go out.
 
+mod letters;
+
 use std::{sync::Arc, time::Duration};
 
 use async_nats::{HeaderMap, Subject};
 use bytes::Bytes;
-use convoke_core::{
-    backend::transport::{Receipt, TransportError, TransportErrorKind},
-    codec::Codec,
-    dead_letter::DeadLetter,
-};
+use convoke_core::backend::transport::{Receipt, TransportError, TransportErrorKind};
 use serde::Deserialize;
 use tokio::{
     sync::Semaphore,
@@ -16,8 +14,8 @@ use tokio::{
 };
 
 use crate::{
-    api, connection::ServerConnection, dead_letter_headers, health::TransportVitals, incidents::IncidentKind,
-    request::RequestInbox, wire,
+    api, connection::ServerConnection, dead_letters::DeadLetterRoom, health::TransportVitals,
+    incidents::IncidentKind, request::RequestInbox, wire,
 };
 
 /// The longest time that the server may take to confirm before the event is sent again under its id.
@@ -32,6 +30,7 @@ pub(crate) struct StreamPublisher {
     inbox: Arc<RequestInbox>,
     vitals: Arc<TransportVitals>,
     window: Semaphore,
+    pub(crate) room: DeadLetterRoom,
 }
 
 #[derive(Deserialize)]
@@ -65,7 +64,7 @@ enum PublishAttempt {
     Unknown(TransportErrorKind),
     /// An earlier attempt is on its way to the stream's copies. It may still get lost there.
     UnderWay,
-    /// The event will never be stored.
+    /// Another attempt would fail in the same way.
     Never(TransportError),
 }
 
@@ -76,7 +75,13 @@ impl StreamPublisher {
         vitals: Arc<TransportVitals>,
         window: usize,
     ) -> Self {
-        Self { link, inbox, vitals, window: Semaphore::new(window.min(Semaphore::MAX_PERMITS)) }
+        let window = Semaphore::new(window.min(Semaphore::MAX_PERMITS));
+        Self { link, inbox, vitals, window, room: DeadLetterRoom::default() }
+    }
+
+    /// Returns the size of the largest message that the server takes, headers included.
+    pub(crate) fn max_payload(&self) -> usize {
+        self.link.client().max_payload()
     }
 
     /// Publishes until the server has stored it or the deadline comes, always under the same id.
@@ -122,7 +127,7 @@ impl StreamPublisher {
             let attempt_ends = deadline.min(Instant::now() + CONFIRM_MAX);
             let error = match self.attempt(&subject, headers(), payload.clone(), attempt_ends).await {
                 PublishAttempt::Stored(receipt) => return Ok(receipt),
-                PublishAttempt::Never(error) => return Err(error),
+                PublishAttempt::Never(error) => return Err(after_attempts(unknown, error)),
                 PublishAttempt::Unknown(kind) => {
                     unknown = Some(kind);
                     kind.into()
@@ -194,7 +199,11 @@ impl StreamPublisher {
                 PublishAttempt::Stored(Receipt { sequence: seq, duplicate })
             }
             Ok(PubAck { error: Some(answer), .. }) => self.refused(subject, &answer),
-            Err(error) => PublishAttempt::Never(TransportError::new(TransportErrorKind::Refused, error)),
+            // Another subscriber of the subject replied first. The stream may have stored the message all the same.
+            Err(error) => PublishAttempt::Never(TransportError::new(
+                TransportErrorKind::TimedOut,
+                format!("the reply on {subject} is not from a stream: {error}"),
+            )),
         }
     }
 
@@ -210,22 +219,15 @@ impl StreamPublisher {
         }
         refused(answer)
     }
+}
 
-    /// Stores a dead letter, whose id is that of the failure it tells of, and returns its number.
-    pub(crate) async fn dead_letter(
-        &self,
-        subject: &str,
-        letter: &DeadLetter,
-        deadline: Instant,
-    ) -> Result<u64, TransportError> {
-        let (codec, payload) = letter
-            .message
-            .payload
-            .encoded(Codec::default())
-            .map_err(|error| TransportError::new(TransportErrorKind::Refused, error))?;
-        let headers = dead_letter_headers::headers(letter, codec);
-        let id = format!("{subject}-{}", letter.identity()); // the subject names the service
-        self.publish(subject, &id, headers, payload, deadline).await.map(|receipt| receipt.sequence)
+/// A rejection speaks only for the last attempt. An earlier one without a reply may still be stored.
+fn after_attempts(unknown: Option<TransportErrorKind>, rejection: TransportError) -> TransportError {
+    match unknown {
+        Some(kind) => {
+            TransportError::new(kind, format!("an attempt may be stored, and its retry failed: {rejection}"))
+        }
+        None => rejection,
     }
 }
 

@@ -25,6 +25,7 @@ impl Fixture for Nats {
         let auth = Auth::UserPassword { user: "orders".to_owned(), password: "secret".to_owned() };
         let config = Config::new(self.server.url())
             .ack_wait(Duration::from_secs(2))
+            .dead(|dead| dead.stream_bytes_max = 8 * 1024 * 1024) // small, because some tests fill it
             .auth(auth)
             .inbox_prefix(&self.permissions.inbox_prefix);
         Arc::new(convoke_nats::Transport::connect_with(config).await.expect("a good configuration"))

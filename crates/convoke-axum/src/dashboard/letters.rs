@@ -13,7 +13,7 @@ use convoke_core::{
     Mediator, StatusCode,
     backend::transport::{TransportError, TransportErrorKind},
     codec::ShownPayload,
-    dead_letter::{DeadLetterFilter, DeadLetters, StoredDeadLetter},
+    dead_letter::{DeadLetterFilter, DeadLetters, ReplayOutcome, StoredDeadLetter},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -48,6 +48,8 @@ struct LetterRange {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LetterAction {
     Replay,
+    /// Replays, and runs on this node what belongs to a node that is not running.
+    ReplayHere,
     Drop,
 }
 
@@ -57,6 +59,9 @@ struct ActionResult {
     done: u64,
     /// Letters that the broker refused to take back.
     refused: u64,
+    /// Replays that wait for a node that is not running. Their dead letters stay.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waiting: Option<u64>,
     /// The first letter that is left. `None`: all are done.
     next: Option<u64>,
 }
@@ -93,6 +98,7 @@ where
     Router::new()
         .route("/dashboard/letters", get(look))
         .route("/dashboard/letters/replay", post(act(LetterAction::Replay)))
+        .route("/dashboard/letters/replay-here", post(act(LetterAction::ReplayHere)))
         .route("/dashboard/letters/drop", post(act(LetterAction::Drop)))
 }
 
@@ -102,6 +108,8 @@ struct DeadLetterActions {
     filter: DeadLetterFilter,
     reason: DeadLetterCause,
     range: LetterRange,
+    /// The node that serves the request.
+    node: String,
 }
 
 impl DeadLetterActions {
@@ -114,7 +122,7 @@ impl DeadLetterActions {
         let reason = DeadLetterCause::of(&first);
         let filter = DeadLetterFilter::all().service(mediator.service());
         let filter = filter.name(&*reason.message).handler(&*reason.handler);
-        Ok(Self { letters, filter, reason, range })
+        Ok(Self { letters, filter, reason, range, node: mediator.node().to_owned() })
     }
 
     /// The letters of this reason on the page behind `after`, and where the next page begins.
@@ -146,10 +154,10 @@ impl DeadLetterActions {
         let mut result = ActionResult::default();
         let ended = self.settle(action, &mut result).await;
         let DeadLetterCause { handler, message: name, .. } = &self.reason;
-        let ActionResult { done, refused, .. } = result;
+        let ActionResult { done, refused, waiting, .. } = result;
         match action {
-            LetterAction::Replay => {
-                info!(handler, name, done, refused, "dead letters were replayed from the dashboard");
+            LetterAction::Replay | LetterAction::ReplayHere => {
+                info!(handler, name, done, refused, waiting, "dead letters were replayed from the dashboard");
             }
             LetterAction::Drop => {
                 info!(handler, name, done, refused, "dead letters were dropped from the dashboard");
@@ -166,7 +174,7 @@ impl DeadLetterActions {
             let end = *end.get_or_insert_with(|| Instant::now() + ACT_FOR);
             for letter in letters {
                 // At least one, or the page would ask for ever.
-                if result.done + result.refused > 0 && Instant::now() >= end {
+                if (result.done + result.refused > 0 || result.waiting.is_some()) && Instant::now() >= end {
                     result.next = Some(letter.number);
                     return Ok(());
                 }
@@ -183,12 +191,9 @@ impl DeadLetterActions {
         number: u64,
         result: &mut ActionResult,
     ) -> Result<(), TransportError> {
-        let did = match action {
-            LetterAction::Replay => self.letters.replay(number, soon()).await,
-            LetterAction::Drop => self.letters.discard(number, soon()).await,
-        };
-        match did {
-            Ok(there) => result.done += u64::from(there),
+        match self.apply(action, number).await {
+            Ok(ReplayOutcome::Waiting) => *result.waiting.get_or_insert(0) += 1,
+            Ok(outcome) => result.done += u64::from(outcome != ReplayOutcome::NotFound),
             Err(error)
                 if matches!(error.kind(), TransportErrorKind::Refused | TransportErrorKind::TooLarge) =>
             {
@@ -198,6 +203,19 @@ impl DeadLetterActions {
             Err(error) => return Err(error),
         }
         Ok(())
+    }
+
+    async fn apply(&self, action: LetterAction, number: u64) -> Result<ReplayOutcome, TransportError> {
+        if action == LetterAction::Drop {
+            let dropped = self.letters.discard(number, soon()).await?;
+            return Ok(if dropped { ReplayOutcome::Sent } else { ReplayOutcome::NotFound });
+        }
+        match self.letters.replay_on(number, None, soon()).await? {
+            ReplayOutcome::Waiting if action == LetterAction::ReplayHere => {
+                self.letters.replay_on(number, Some(&self.node), soon()).await
+            }
+            outcome => Ok(outcome),
+        }
     }
 }
 

@@ -4,7 +4,10 @@ use std::{
 };
 
 use axum::{Router, body::Body, response::Response};
-use convoke::App;
+use convoke::{
+    App, Context, Failure, Handled, handler,
+    in_process::{InProcess, stores_in_process},
+};
 use convoke_axum::{ServeConfig, dashboard, serve_node};
 use convoke_testing::eventually;
 use futures_util::future::join_all;
@@ -14,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::{net::TcpListener, time::timeout};
 use tower::ServiceExt;
 
-use crate::shop::{ERROR, PASSWORD, Shop, TOKEN, node_among, place, router, with_token};
+use crate::shop::{ERROR, OrderPlaced, PASSWORD, Shop, TOKEN, node_among, place, router, with_token};
 
 async fn ask(router: &Router, method: &str, path: &str, token: Option<&str>, body: &Value) -> Response {
     let request = Request::builder().method(method).uri(path).header("content-type", "application/json");
@@ -84,6 +87,41 @@ async fn letters_of_one_cause_are_one_group_that_is_replayed_with_the_token_alon
     eventually("the mails are sent", || async { shop.mails.sent() == 3 }).await;
     let gone = ask(&router, "POST", "/dashboard/letters/replay", Some(TOKEN), &range).await;
     assert_eq!(gone.status(), StatusCode::NOT_FOUND);
+}
+
+#[tokio::test]
+async fn the_letters_of_a_node_that_is_gone_stay_and_can_be_replayed_here() {
+    static PRINTED: AtomicU32 = AtomicU32::new(0);
+    #[handler]
+    async fn print(_: OrderPlaced, cx: &Context) -> Handled {
+        if cx.node() == "pod-a" {
+            return Err(Failure::poison("no paper"));
+        }
+        PRINTED.fetch_add(1, Ordering::SeqCst);
+        Ok(())
+    }
+    let (bus, stores) = (InProcess::new(), stores_in_process());
+    let start = |id| App::new("shop").node(id).function(print).on(bus.another_node(), stores.clone()).start();
+    let gone = start("pod-a").await.expect("it starts");
+    place(&gone.mediator(), 3).await;
+    eventually("all have failed", || async { bus.bus().dead_letters().len() == 3 }).await;
+    gone.stop().await;
+    let successor = start("pod-b").await.expect("it starts");
+    let router = router(successor.mediator(), with_token());
+    let update = update(&router, "", needs_somebody).await;
+    let group = &update["letters"][0];
+    assert_eq!(group["per_node"], true);
+    let range = json!({ "first": group["first"], "last": group["last"] });
+    let waiting = text(ask(&router, "POST", "/dashboard/letters/replay", Some(TOKEN), &range).await).await;
+    assert_eq!(waiting, r#"{"done":0,"refused":0,"waiting":3,"next":null}"#);
+    let here = "/dashboard/letters/replay-here";
+    assert_eq!(ask(&router, "POST", here, None, &range).await.status(), StatusCode::UNAUTHORIZED);
+    assert_eq!(
+        text(ask(&router, "POST", here, Some(TOKEN), &range).await).await,
+        r#"{"done":3,"refused":0,"next":null}"#
+    );
+    eventually("they are handled", || async { PRINTED.load(Ordering::SeqCst) == 3 }).await;
+    assert!(bus.bus().dead_letters().is_empty());
 }
 
 #[tokio::test]

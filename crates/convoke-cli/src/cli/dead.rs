@@ -26,7 +26,7 @@ pub enum DeadCommand {
         /// Its number, as `list` tells it.
         number: u64,
     },
-    /// Hands them to the handler that gave them up, and to nobody else. It waits for a node that is away.
+    /// Sends them back to the handler that failed. If its node is not running, a dead letter stays until it is.
     Replay(BulkFlags),
     /// Takes them away for good.
     Drop(BulkFlags),

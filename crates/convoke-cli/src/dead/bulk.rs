@@ -4,7 +4,7 @@ use std::pin::pin;
 
 use convoke_core::{
     backend::transport::TransportErrorKind,
-    dead_letter::{DEAD_LETTER_PAGE_MAX, DeadLetterFilter, DeadLetters as _},
+    dead_letter::{DEAD_LETTER_PAGE_MAX, DeadLetterFilter, DeadLetters as _, ReplayOutcome},
 };
 
 use super::{DeadLetterDesk, LetterSelection, failed, soon};
@@ -23,7 +23,20 @@ pub async fn replay(
     which: &LetterSelection,
     flags: &BulkFlags,
 ) -> Result<BulkResult, CommandFailure> {
-    run(desk, LetterAction::Replay, which, flags).await
+    run(desk, LetterAction::Replay { node: None }, which, flags).await
+}
+
+/// Replays dead letters as [`replay`] does, but runs per-node handlers on `node` instead of the node that failed.
+///
+/// # Errors
+/// If the server does not reply. What was replayed until then stays replayed.
+pub async fn replay_on(
+    desk: &DeadLetterDesk,
+    which: &LetterSelection,
+    flags: &BulkFlags,
+    node: &str,
+) -> Result<BulkResult, CommandFailure> {
+    run(desk, LetterAction::Replay { node: Some(node) }, which, flags).await
 }
 
 /// Takes letters away for good.
@@ -39,8 +52,8 @@ pub async fn discard(
 }
 
 #[derive(Debug, Clone, Copy)]
-enum LetterAction {
-    Replay,
+enum LetterAction<'a> {
+    Replay { node: Option<&'a str> },
     Discard,
 }
 
@@ -56,12 +69,12 @@ struct LetterExtent {
 
 async fn run(
     desk: &DeadLetterDesk,
-    act: LetterAction,
+    act: LetterAction<'_>,
     which: &LetterSelection,
     flags: &BulkFlags,
 ) -> Result<BulkResult, CommandFailure> {
     let mut stopped = pin!(tokio::signal::ctrl_c());
-    let what = if matches!(act, LetterAction::Replay) { "replayed" } else { "dropped" };
+    let what = if matches!(act, LetterAction::Replay { .. }) { "replayed" } else { "dropped" };
     let mut bulk = BulkRun::new(what, flags.dry_run, flags.rate);
     let extent = match which {
         LetterSelection::Numbers(numbers) => {
@@ -83,7 +96,8 @@ async fn run(
             if !bulk.turn(stopped.as_mut()).await {
                 return Ok(bulk.interrupted());
             }
-            bulk.count(&number, one(desk, act, number).await)?;
+            let did = one(desk, act, number, &mut bulk.done.waiting).await;
+            bulk.count(&number, did)?;
         }
     }
     Ok(bulk.end())
@@ -102,9 +116,17 @@ async fn extent(desk: &DeadLetterDesk, filter: &DeadLetterFilter) -> Result<Lett
     }
 }
 
-async fn one(desk: &DeadLetterDesk, act: LetterAction, number: u64) -> Result<bool, BulkTrouble> {
+async fn one(
+    desk: &DeadLetterDesk,
+    act: LetterAction<'_>,
+    number: u64,
+    waiting: &mut u64,
+) -> Result<bool, BulkTrouble> {
     let did = match act {
-        LetterAction::Replay => desk.letters.replay(number, soon()).await,
+        LetterAction::Replay { node } => desk.letters.replay_on(number, node, soon()).await.map(|outcome| {
+            *waiting += u64::from(outcome == ReplayOutcome::Waiting);
+            outcome != ReplayOutcome::NotFound
+        }),
         LetterAction::Discard => desk.letters.discard(number, soon()).await,
     };
     did.map_err(|error| match error.kind() {

@@ -2,12 +2,19 @@
 
 use std::{
     process::{Command, Stdio},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::{Duration, SystemTime},
 };
 
 use convoke_core::{
-    backend::transport::{Envelope, Incoming, NodeIdentity, Payload, Subscription, Transport as _},
+    BoxFuture,
+    backend::transport::{
+        Consume, ConsumeSpec, Envelope, Incoming, NodeIdentity, Payload, Settled, Subscription,
+        Transport as _,
+    },
     codec::Codec,
     dead_letter::DeadLetter,
 };
@@ -145,7 +152,7 @@ async fn a_message_with_ids_is_shown_as_json() {
     world.convoke(&["show", "1"]).ended(0).said(&[&format!("{shown:#}")]);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn letters_are_replayed_and_dropped_by_number_and_by_filter() {
     let Some(world) = World::start("dead replay").await else { return };
     world.dead_letter("Mailer::tell", 0..3).await;
@@ -166,7 +173,7 @@ async fn letters_are_replayed_and_dropped_by_number_and_by_filter() {
     assert_eq!(world.lying().await, (0, 3));
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_letters_go_at_the_rate_that_was_asked_for_and_stop_between_two_of_them() {
     let Some(world) = World::start("dead rate").await else { return };
     world.dead_letter("Mailer::tell", 0..20).await;
@@ -192,7 +199,7 @@ async fn many_letters_go_at_the_rate_that_was_asked_for_and_stop_between_two_of_
     assert!(dead > 0 && replays == 220 - dead, "{dead} {replays}: each lies in one place");
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_dies_again_meanwhile_is_not_replayed_again() {
     let Some(world) = World::start("dead again").await else { return };
     world.dead_letter("Mailer::tell", 0..120).await;
@@ -228,4 +235,62 @@ async fn a_server_without_a_namespace_is_told() {
     let Some(nats) = NatsServer::start_or_skip("dead, no stream").await else { return };
     let ran = convoke(&["dead", "list", "--nats", &nats.url()]).ended(1).soon();
     ran.said(&["there is no stream CONVOKE_DEAD"]);
+}
+
+/// Counts what it is given.
+#[derive(Default)]
+struct Counter(AtomicUsize);
+
+impl Consume for Counter {
+    fn consume(&self, _: Incoming) -> BoxFuture<'static, Settled> {
+        self.0.fetch_add(1, Ordering::SeqCst);
+        Box::pin(async { Settled::Done })
+    }
+}
+
+async fn count_events(node: &Transport) -> Arc<Counter> {
+    let spec =
+        ConsumeSpec { subscription: Subscription::Node, names: vec!["orders.placed.v1"], in_flight_max: 8 };
+    let counter = Arc::new(Counter::default());
+    node.consume(spec, counter.clone()).await.expect("it attaches");
+    counter
+}
+
+// The program blocks the test's thread, and the nodes must answer its pings meanwhile.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_is_gone_is_listed_and_pruned_and_its_letters_are_replayed_on_another() {
+    let Some(mut world) = World::start("dead, node gone").await else { return };
+    let soon = || Instant::now() + Duration::from_secs(5);
+    count_events(&world.node).await;
+    world.dead_letter("Mailer::tell", 0..2).await;
+    world.node.leave(soon()).await;
+    world.convoke(&["replay", "1"]).ended(0); // the node still answers pings, and never takes the replay
+    world.node.close(soon()).await;
+    world.node = Transport::connect(world.nats.url()).await.expect("a good address");
+    let identity = NodeIdentity { namespace: "convoke".into(), service: "orders".into(), node: "n2".into() };
+    world.node.open(&identity).await.expect("it opens");
+    let handled = count_events(&world.node).await;
+    world.convoke(&["replay", "2"]).ended(0).said(&["not running: 1", "--on NODE"]);
+    assert_eq!(world.lying().await, (1, 2));
+
+    let run = |arguments: &[&str]| convoke(&[arguments, &["--nats", &world.nats.url()]].concat());
+    run(&["doctor"]).ended(0).said(&[
+        "n1 of orders is not running",
+        "CONVOKE_EVENTS.orders__n1=",
+        "1 warning",
+    ]);
+    run(&["prune"]).ended(2);
+    run(&["prune", "n2"]).ended(1).said(&["it is running"]);
+    run(&["prune", "--dry-run"]).ended(0).said(&["n1 of orders: consumers 2, replays 2", "1 node would be"]);
+    run(&["prune", "--yes", "--service", "billing"]).ended(0).said(&["0 nodes removed"]);
+    run(&["prune", "--yes"]).ended(0).said(&["1 node removed", "new dead letters: 1"]);
+    run(&["doctor"]).ended(0).said(&["0 warnings"]);
+    assert_eq!(world.lying().await, (2, 0));
+
+    world.convoke(&["replay", "--node", "n1", "--on", "n3"]).ended(1).said(&["not a running node"]);
+    world.convoke(&["replay", "--node", "n1", "--on", "n2"]).ended(0).said(&["2 of 2 replayed"]);
+    eventually("both are handled", || async {
+        handled.0.load(Ordering::SeqCst) == 2 && world.lying().await == (0, 0)
+    })
+    .await;
 }

@@ -9,9 +9,9 @@ use convoke_core::{
     BoxFuture,
     backend::transport::{
         Consume, ConsumeSpec, Incoming, NodeIdentity, Outgoing, PARKED_MAX, ParkingKey, Settled,
-        Subscription, Transport,
+        Subscription, Transport, TransportErrorKind,
     },
-    dead_letter::{DeadLetter, DeadLetterFilter, DeadLetters, Replay, StoredDeadLetter},
+    dead_letter::{DeadLetter, DeadLetterFilter, DeadLetters, Replay, ReplayOutcome, StoredDeadLetter},
 };
 use convoke_testing::eventually;
 
@@ -21,25 +21,29 @@ use super::{
 };
 
 /// Dead-letters each message that comes from a stream, and is done with each that comes back.
-struct DeadLetteringConsumer {
+pub(super) struct DeadLetteringConsumer {
     node: Arc<dyn Transport>,
     name: &'static str,
     subscription: Subscription,
-    first: Arc<Listener>,
-    back: Arc<Listener>,
-    replays: Mutex<Vec<Replay>>,
+    pub(super) first: Arc<Listener>,
+    pub(super) back: Arc<Listener>,
+    pub(super) replays: Mutex<Vec<Replay>>,
     /// True if it hands back what comes back next.
     hands_back: AtomicBool,
     /// True if its letters say that they hold their key.
-    holds: AtomicBool,
+    pub(super) holds: AtomicBool,
 }
 
 impl DeadLetteringConsumer {
-    async fn at(node: &Arc<dyn Transport>, name: &'static str, subscription: Subscription) -> Arc<Self> {
+    pub(super) async fn at(
+        node: &Arc<dyn Transport>,
+        name: &'static str,
+        subscription: Subscription,
+    ) -> Arc<Self> {
         Self::of(node, name, subscription, &[EVENT]).await
     }
 
-    async fn of(
+    pub(super) async fn of(
         node: &Arc<dyn Transport>,
         name: &'static str,
         subscription: Subscription,
@@ -61,7 +65,7 @@ impl DeadLetteringConsumer {
         writer
     }
 
-    fn letter(&self, message: Incoming, replays: u32) -> DeadLetter {
+    pub(super) fn letter(&self, message: Incoming, replays: u32) -> DeadLetter {
         DeadLetter {
             message,
             handler: "Orders::on_placed".into(),
@@ -92,11 +96,11 @@ impl Consume for DeadLetteringConsumer {
     }
 }
 
-fn letters_of(node: &Arc<dyn Transport>) -> Arc<dyn DeadLetters> {
+pub(super) fn letters_of(node: &Arc<dyn Transport>) -> Arc<dyn DeadLetters> {
     node.dead_letters().expect("the transport shows its dead letters")
 }
 
-async fn list(letters: &dyn DeadLetters, filter: &DeadLetterFilter) -> Vec<StoredDeadLetter> {
+pub(super) async fn list(letters: &dyn DeadLetters, filter: &DeadLetterFilter) -> Vec<StoredDeadLetter> {
     let (mut all, mut after) = (Vec::new(), 0);
     loop {
         let page = letters.list(filter, after, 7, soon()).await.expect("they are listed");
@@ -107,7 +111,7 @@ async fn list(letters: &dyn DeadLetters, filter: &DeadLetterFilter) -> Vec<Store
     }
 }
 
-async fn there_are(letters: &dyn DeadLetters, count: usize) -> Vec<StoredDeadLetter> {
+pub(super) async fn there_are(letters: &dyn DeadLetters, count: usize) -> Vec<StoredDeadLetter> {
     eventually("the letters lie there", || async {
         let found = list(letters, &DeadLetterFilter::all()).await;
         if found.len() == count { Ok(found) } else { Err(found.len()) }
@@ -258,11 +262,57 @@ pub async fn a_replay_waits_for_a_node_that_is_away<F: Fixture>(fixture: &F) {
     end(&*one).await;
     drop(one);
     assert!(letters.replay(letter.number, soon()).await.expect("it is replayed"));
+    let outcome = letters.replay_on(letter.number, None, soon()).await.expect("it is replayed");
+    assert_eq!(outcome, ReplayOutcome::Waiting);
+    assert_eq!(list(&*letters, &DeadLetterFilter::all()).await.len(), 1, "it stays until a node takes it");
     let again = node(fixture, "n1").await;
     let writer = DeadLetteringConsumer::at(&again, "n1", Subscription::Node).await;
     writer.back.has_seen(1).await;
     assert_eq!(writer.back.texts(), ["poison"]);
     assert!(writer.first.texts().is_empty(), "it does not come as a first delivery");
+    there_are(&*letters, 0).await;
+}
+
+pub async fn the_letter_of_a_group_without_members_stays_until_one_takes_it<F: Fixture>(fixture: &F) {
+    let only = node(fixture, "n1").await;
+    let writer = DeadLetteringConsumer::at(&only, "n1", Subscription::View).await;
+    let letter = DeadLetter { subscription: group("billing"), ..writer.letter(arrived("poison"), 0) };
+    let (letters, number) = (letters_of(&only), only.dead_letter(letter, soon()).await.expect("it is kept"));
+    assert_eq!(
+        letters.replay_on(number, None, soon()).await.expect("it is replayed"),
+        ReplayOutcome::Waiting
+    );
+    there_are(&*letters, 1).await;
+    let member = DeadLetteringConsumer::at(&only, "n1", group("billing")).await;
+    member.back.has_seen_text("poison").await;
+    there_are(&*letters, 0).await;
+}
+
+pub async fn the_letter_of_a_node_that_is_gone_can_be_replayed_on_another<F: Fixture>(fixture: &F) {
+    let (gone, without_handlers) = (node(fixture, "pod-a").await, node(fixture, "caller").await);
+    DeadLetteringConsumer::at(&gone, "pod-a", Subscription::Node).await;
+    publish(&*gone, event("poison")).await;
+    let letters = letters_of(&without_handlers);
+    let number = there_are(&*letters, 1).await[0].number;
+    end(&*gone).await;
+    for unfit in ["nobody", "caller", "no.id"] {
+        let error = letters.replay_on(number, Some(unfit), soon()).await.expect_err("it cannot take it");
+        assert_eq!(error.kind(), TransportErrorKind::Refused, "{error}");
+    }
+    let successor = node(fixture, "pod-b").await;
+    let writer = DeadLetteringConsumer::at(&successor, "pod-b", Subscription::Node).await;
+    let outcome = letters.replay_on(number, Some("pod-b"), soon()).await.expect("it is replayed");
+    assert_eq!(outcome, ReplayOutcome::Sent);
+    writer.back.has_seen_text("poison").await;
+    assert_eq!(writer.replays.lock().expect("no panic before")[0].handler, "Orders::on_placed");
+    there_are(&*letters, 0).await;
+}
+
+/// A message as a consumer gets it.
+pub(super) fn arrived(content: &str) -> Incoming {
+    let Outgoing { name, payload, envelope, .. } = event(content);
+    let received = tokio::time::Instant::now();
+    Incoming { name: name.into(), payload, envelope, received, position: None, stored: None }
 }
 
 pub async fn a_replay_that_is_handed_back_comes_again<F: Fixture>(fixture: &F) {

@@ -1,13 +1,14 @@
 //! `on_dead = "park"`: what comes behind a dead letter of its key waits for the letter's replay.
 use std::{sync::Arc, time::Duration};
 
+use tokio::time::Instant;
 use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::{ArrivedMessage, ConsumerHandlers, HandlerWork, WorkDone};
 use crate::{
-    DeadLetter, MessageBody, PARKED_MAX, ParkingKey, ParkingState, ParkingStore, Replay,
-    dispatch::EndpointServer,
+    BoxFuture, DeadLetter, MessageBody, PARKED_MAX, ParkingKey, ParkingState, ParkingStore, Replay,
+    TransportError, dispatch::EndpointServer, shared::Unanswered,
 };
 
 /// The time for which it is remembered that a parked message was handled.
@@ -111,14 +112,14 @@ impl ConsumerHandlers {
             "a key was held by the dead letter of a handler that is gone, and goes on"
         );
         let place = ParkingKey { handler: holder, ..key.place.clone() };
-        self.node.until_answered("let a key go", |by| key.parking.hold(&place, None, by)).await
+        self.call_broker("let a key go", |by| key.parking.hold(&place, None, by)).await
     }
 
     /// The handler's letter is handled or dropped: when no other one holds the key, what waits behind it is handled in
     /// order, until another one gives up.
     async fn let_go(&self, key: &ParkedKey<'_>) -> WorkDone {
         let released = |by| key.parking.hold(&key.place, None, by);
-        if self.node.until_answered("let a key go", released).await.is_none() {
+        if self.call_broker("let a key go", released).await.is_none() {
             return WorkDone::Stopping;
         }
         loop {
@@ -152,7 +153,7 @@ impl ConsumerHandlers {
         if matches!(done, WorkDone::Stopping) {
             return None;
         }
-        self.node.until_answered("unpark a message", |by| key.parking.unpark(&key.place, number, by)).await
+        self.call_broker("unpark a message", |by| key.parking.unpark(&key.place, number, by)).await
     }
 
     async fn run_parked(&self, key: &ParkedKey<'_>, arrived: &ArrivedMessage) -> WorkDone {
@@ -178,7 +179,7 @@ impl ConsumerHandlers {
             let id = arrived.incoming.envelope.id();
             info!(handler = key.server.endpoint.info.title, %id, "later messages of its key are parked behind it");
             let held = |by| key.parking.hold(&key.place, Some(id), by);
-            if self.node.until_answered("hold a key", held).await.is_none() {
+            if self.call_broker("hold a key", held).await.is_none() {
                 return WorkDone::Stopping;
             }
         }
@@ -189,18 +190,33 @@ impl ConsumerHandlers {
         let handler = &key.server.endpoint.info.title;
         let letter = self.letter(arrived, handler, vec![format!("parked behind {head}")], 0);
         let park = |by| key.parking.park(&key.place, letter.clone(), by);
-        match self.node.until_answered("park a message", park).await {
-            None => return WorkDone::Stopping,
-            Some(true) => return WorkDone::DeadLettered,
-            Some(false) => {}
-        }
-        let error =
-            format!("there is no room behind {head}: at most {PARKED_MAX} messages of a key are parked");
+        let error = match self.node.until_answered("park a message", park).await {
+            Ok(true) => return WorkDone::DeadLettered,
+            Ok(false) => {
+                format!("there is no room behind {head}: at most {PARKED_MAX} messages of a key are parked")
+            }
+            Err(Unanswered::Rejected(error)) => format!("failed to park the message behind {head}: {error}"),
+            Err(Unanswered::Stopping) => return WorkDone::Stopping,
+        };
         self.dead_letter(arrived, handler, vec![error], 0).await
     }
 
     /// `None`: the node stops.
     async fn look(&self, key: &ParkedKey<'_>) -> Option<ParkingState> {
-        self.node.until_answered("see what is parked", |by| key.parking.look(&key.place, by)).await
+        self.call_broker("see what is parked", |by| key.parking.look(&key.place, by)).await
+    }
+
+    /// Returns `None` if the message must be nacked: the node is stopping, or the broker rejected the call.
+    async fn call_broker<'a, T>(
+        &self,
+        what: &'static str,
+        call: impl Fn(Instant) -> BoxFuture<'a, Result<T, TransportError>>,
+    ) -> Option<T> {
+        match self.node.until_answered(what, call).await {
+            Ok(answer) => return Some(answer),
+            Err(Unanswered::Rejected(error)) => self.report_rejection(what, &error).await,
+            Err(Unanswered::Stopping) => {}
+        }
+        None
     }
 }

@@ -5,13 +5,13 @@ use tokio::time::Instant;
 use tracing::{error, warn};
 use uuid::Uuid;
 
-use super::{ArrivedMessage, ConsumerHandlers, HandlerWork, WorkDone};
+use super::{ConsumerHandlers, HandlerWork, WorkDone};
 use crate::{
-    Answer, ClaimHolder, ClaimKey, Context, DeadLetter, Delivery, DeliveryError, Fault, Fence, Subscription,
+    Answer, ClaimHolder, ClaimKey, Context, Delivery, DeliveryError, Fault, Fence, Subscription,
+    TransportErrorKind,
     context::{EndedSteps, OutcomeRecord, WaitEnd},
     envelope::millis,
     error::joined,
-    metrics,
     node::EventFate,
     outbox::CommitError,
     shared::AWAY_PAUSE,
@@ -174,6 +174,11 @@ impl ConsumerHandlers {
     async fn store_wait_end(&self, end: &WaitEnd, work: &HandlerWork) -> RunsEnded {
         match end.store(&self.node).await {
             Ok(()) => RunsEnded::Waits,
+            Err(error) if error.kind() == TransportErrorKind::TooLarge => {
+                let fault =
+                    Fault::new(format!("failed to store the command for the end of its wait: {error}"));
+                RunsEnded::GaveUp { fault, attempts: 1 }
+            }
             Err(error) => {
                 work.log(|| warn!(%error, "a command cannot wait now, and comes again"));
                 self.node.pause(AWAY_PAUSE).await;
@@ -217,46 +222,5 @@ impl ConsumerHandlers {
             cx.set_place(|| OutcomeRecord::Checkpoint(checkpoint.scope()));
         }
         Arc::new(cx)
-    }
-
-    /// Stores a dead letter, however long the broker is away: only then is the message settled.
-    pub(super) async fn dead_letter(
-        &self,
-        arrived: &ArrivedMessage,
-        handler: &str,
-        errors: Vec<String>,
-        attempts: u32,
-    ) -> WorkDone {
-        let letter = self.letter(arrived, handler, errors, attempts);
-        let store = |by| self.node.transport.dead_letter(letter.clone(), by);
-        let Some(number) = self.node.until_answered("store a dead letter", store).await else {
-            return WorkDone::Stopping;
-        };
-        let error = joined(&letter.errors);
-        let node = &self.node.identity.node;
-        arrived.log(node, handler, || {
-            error!(attempts, error, "a message was given up: see `convoke dead show {number}`");
-        });
-        metrics::count_dead_letter(node, &arrived.incoming.name, handler);
-        WorkDone::DeadLettered
-    }
-
-    pub(super) fn letter(
-        &self,
-        arrived: &ArrivedMessage,
-        handler: &str,
-        errors: Vec<String>,
-        attempts: u32,
-    ) -> DeadLetter {
-        DeadLetter {
-            message: (*arrived.incoming).clone(),
-            handler: handler.to_owned(),
-            node: self.node.identity.node.clone(),
-            subscription: self.subscription.clone(),
-            errors,
-            attempts,
-            replays: arrived.replays(),
-            holds: arrived.holds,
-        }
     }
 }

@@ -1,8 +1,10 @@
 //! The dead letters of a bus, and those on their way back.
+mod parking;
+
 use std::{
-    collections::{BTreeMap, HashMap, VecDeque},
+    collections::{BTreeMap, HashMap, HashSet, VecDeque},
     pin::pin,
-    sync::{Arc, MutexGuard},
+    sync::{Arc, MutexGuard, Weak},
     time::{Duration, SystemTime},
 };
 
@@ -11,24 +13,30 @@ use tokio::{
     sync::Semaphore,
     time::{Instant, sleep},
 };
+use tracing::error;
 use uuid::Uuid;
 
 use super::{
     bus::BusHub,
-    consumer::{begin, durable},
+    consumer::begin,
     log::LOG_MAX,
     member::{BusMembership, PendingItem},
 };
 use crate::{
     BoxFuture, Consume, ConsumeSpec, DEAD_LETTER_PAGE_MAX, DeadLetter, DeadLetterFilter, DeadLetterPage,
-    DeadLetters, PARKED_MAX, ParkingKey, ParkingState, ParkingStore, Replay, Settled, StoredDeadLetter,
-    TransportError, backend::sync::Mutex,
+    DeadLetters, ParkingKey, Replay, ReplayOutcome, Settled, StoredDeadLetter, Subscription, TransportError,
+    TransportErrorKind, backend::sync::Mutex,
 };
+pub(super) use parking::BusParking;
 
 /// Dead letters a bus keeps; the oldest make room.
 const DEAD_MAX: usize = 10_000;
+/// With this many dead letters stored, those of unreadable messages are rejected.
+const UNREADABLE_MAX: usize = DEAD_MAX / 2;
 /// The time for which it is remembered that a replay was handled.
 const KEEP: Duration = Duration::from_hours(30 * 24);
+/// Takes the place of the service in the queue of a command's replays.
+const ANY_SERVICE: &str = "*";
 /// Pause before a replay that was handed back is handed over again: its node is leaving.
 const BACK_PAUSE: Duration = Duration::from_millis(10);
 
@@ -40,12 +48,52 @@ pub(super) struct BusDeadLetters(Mutex<DeadLetterState>);
 struct DeadLetterState {
     last: u64,
     kept: VecDeque<StoredDeadLetter>,
+    /// The numbers of the kept dead letters, by service and identity.
+    numbers: HashMap<String, u64>,
     /// Replays by the consumer they are for.
     waiting: HashMap<String, VecDeque<ReturningLetter>>,
     /// The messages that wait behind letters of their key, by service, subscription and key.
     parked: HashMap<[String; 3], BusParkedKey>,
     /// Consumers that are there.
     readers: HashMap<String, usize>,
+    /// The nodes that have started each consumer. Some may have left since.
+    members: HashMap<String, Vec<Weak<BusMembership>>>,
+}
+
+impl DeadLetterState {
+    fn find(&self, number: u64) -> Option<usize> {
+        self.kept.binary_search_by_key(&number, |kept| kept.number).ok()
+    }
+
+    fn take(&mut self, number: u64) -> Option<StoredDeadLetter> {
+        let taken = self.kept.remove(self.find(number)?)?;
+        self.numbers.remove(&place(&taken.service, &taken.letter.identity()));
+        Some(taken)
+    }
+
+    /// Removes a dead letter, and releases the key that it holds. Returns `false` if there is none.
+    fn discard(&mut self, number: u64) -> bool {
+        let Some(letter) = self.take(number) else { return false };
+        if letter.letter.holds {
+            self.give_back(ReturningLetter { letter, skip: true });
+        }
+        true
+    }
+
+    fn give_back(&mut self, back: ReturningLetter) {
+        let name = place_of(&back.letter);
+        self.waiting.entry(name).or_default().push_back(back);
+    }
+
+    /// Returns `true` if a running node would take the replay.
+    fn has_reader(&self, letter: &StoredDeadLetter) -> bool {
+        let members = self.members.get(&place_of(letter));
+        members.into_iter().flatten().any(is_here)
+    }
+}
+
+fn is_here(member: &Weak<BusMembership>) -> bool {
+    member.upgrade().is_some_and(|member| member.is_here())
 }
 
 /// A letter on its way back.
@@ -69,15 +117,19 @@ impl BusDeadLetters {
     }
 
     /// Keeps a letter, unless it tells of a failure that is known, and returns its number.
-    pub(super) fn dead_letter(&self, service: &str, letter: DeadLetter) -> u64 {
+    pub(super) fn dead_letter(&self, service: &str, letter: DeadLetter) -> Result<u64, TransportError> {
         let mut state = self.lock();
-        let identity = letter.identity();
-        let same = |kept: &&StoredDeadLetter| kept.service == service && kept.letter.identity() == identity;
-        if let Some(known) = state.kept.iter().find(same) {
-            return known.number;
+        let identity = place(service, &letter.identity());
+        if let Some(known) = state.numbers.get(&identity) {
+            return Ok(*known);
+        }
+        if letter.is_unreadable() && state.kept.len() >= UNREADABLE_MAX {
+            let text = format!("the bus holds {UNREADABLE_MAX} or more dead letters; replay or drop some");
+            return Err(TransportError::new(TransportErrorKind::NoRoom, text));
         }
         state.last += 1;
         let number = state.last;
+        state.numbers.insert(identity, number);
         let service = service.to_owned();
         state.kept.push_back(StoredDeadLetter {
             number,
@@ -86,9 +138,15 @@ impl BusDeadLetters {
             letter,
         });
         if state.kept.len() > DEAD_MAX {
-            state.kept.pop_front();
+            let StoredDeadLetter { number: oldest, ref letter, .. } = state.kept[0];
+            error!(
+                number = oldest,
+                releases_key = letter.holds,
+                "too many dead letters; evicting the oldest"
+            );
+            state.discard(oldest);
         }
-        number
+        Ok(number)
     }
 
     pub(super) fn all(&self) -> Vec<DeadLetter> {
@@ -110,31 +168,31 @@ impl BusDeadLetters {
         DeadLetterPage { letters, next }
     }
 
-    fn take(&self, number: u64) -> Option<StoredDeadLetter> {
+    fn replay(&self, number: u64, node: Option<&str>) -> Result<ReplayOutcome, TransportError> {
         let mut state = self.lock();
-        let at = state.kept.iter().position(|kept| kept.number == number)?;
-        state.kept.remove(at)
-    }
-
-    /// Sends a letter back to its handler, and returns `false` when there is none.
-    fn send_back(&self, number: u64) -> bool {
-        let Some(letter) = self.take(number) else { return false };
-        self.give_back(ReturningLetter { letter, skip: false });
-        true
-    }
-
-    /// Drops a letter.
-    fn discard(&self, number: u64) -> bool {
-        let Some(letter) = self.take(number) else { return false };
-        if letter.letter.holds {
-            self.give_back(ReturningLetter { letter, skip: true });
+        let Some(at) = state.find(number) else { return Ok(ReplayOutcome::NotFound) };
+        let letter = state.kept[at].clone();
+        if let Some(moved) = node.and_then(|node| letter.letter.moved_to(node)) {
+            let letter = StoredDeadLetter { letter: moved, ..letter };
+            if !state.has_reader(&letter) {
+                let (node, service) = (&letter.letter.node, &letter.service);
+                let text = format!("`{node}` is not a running node of `{service}` with per-node handlers");
+                return Err(TransportError::new(TransportErrorKind::Refused, text));
+            }
+            state.give_back(ReturningLetter { letter, skip: false });
+            state.discard(number);
+            return Ok(ReplayOutcome::Sent);
         }
-        true
-    }
-
-    fn give_back(&self, back: ReturningLetter) {
-        let name = place(&back.letter.service, &back.letter.letter.target());
-        self.lock().waiting.entry(name).or_default().push_back(back);
+        let is_taken = state.has_reader(&letter);
+        let waiting = state.waiting.get(&place_of(&letter));
+        if !waiting.into_iter().flatten().any(|back| back.letter.number == number) {
+            state.give_back(ReturningLetter { letter, skip: false });
+        }
+        if !is_taken {
+            return Ok(ReplayOutcome::Waiting);
+        }
+        state.take(number);
+        Ok(ReplayOutcome::Sent)
     }
 
     fn held<T>(
@@ -159,11 +217,19 @@ fn place(service: &str, target: &str) -> String {
     format!("{service} {target}")
 }
 
+/// The queue of a dead letter's replay. A command goes to any node that handles it, whatever its service.
+fn place_of(stored: &StoredDeadLetter) -> String {
+    match stored.letter.subscription {
+        Subscription::Jobs => place(ANY_SERVICE, &stored.letter.message.name),
+        _ => place(&stored.service, &stored.letter.target()),
+    }
+}
+
 /// Hands the replays of one consumer over.
 struct BusReplayer {
     bus: Arc<BusHub>,
     membership: Arc<BusMembership>,
-    place: String,
+    places: HashSet<String>,
     consume: Arc<dyn Consume>,
     slots: Arc<Semaphore>,
 }
@@ -175,15 +241,23 @@ pub(super) fn start(
     spec: &ConsumeSpec,
     consume: &Arc<dyn Consume>,
 ) {
-    if durable(&membership.identity, &spec.subscription).is_none() {
-        return;
+    let identity = &membership.identity;
+    let places: HashSet<_> = match &spec.subscription {
+        Subscription::View => return,
+        Subscription::Jobs => spec.names.iter().map(|name| place(ANY_SERVICE, name)).collect(),
+        other => [place(&identity.service, &other.target(&identity.node))].into(),
+    };
+    let mut state = bus.letters.lock();
+    for place in &places {
+        *state.readers.entry(place.clone()).or_default() += 1;
+        let members = state.members.entry(place.clone()).or_default();
+        members.retain(is_here);
+        members.push(Arc::downgrade(membership));
     }
-    let target = spec.subscription.target(&membership.identity.node);
-    let place = place(&membership.identity.service, &target);
-    *bus.letters.lock().readers.entry(place.clone()).or_default() += 1;
+    drop(state);
     let slots = Arc::new(Semaphore::new(spec.in_flight_max.clamp(1, LOG_MAX)));
     let (bus, membership, consume) = (bus.clone(), membership.clone(), consume.clone());
-    tokio::spawn(BusReplayer { bus, membership, place, consume, slots }.run());
+    tokio::spawn(BusReplayer { bus, membership, places, consume, slots }.run());
 }
 
 impl BusReplayer {
@@ -214,7 +288,12 @@ impl BusReplayer {
     /// Counted as under way before it is out of the queue: whoever waits for rest sees one or the other.
     fn take(&self) -> Option<(ReturningLetter, [PendingItem; 2])> {
         let mut state = self.bus.letters.lock();
-        let back = state.waiting.get_mut(&self.place)?.pop_front()?;
+        let own = state
+            .waiting
+            .iter_mut()
+            .filter(|(place, queue)| !queue.is_empty() && self.places.contains(*place));
+        let back = own.min_by_key(|(place, _)| *place)?.1.pop_front()?;
+        state.take(back.letter.number); // it was kept if the replay had to wait
         Some((back, [self.bus.pending.enter(), self.membership.in_hand.enter()]))
     }
 
@@ -232,7 +311,7 @@ impl BusReplayer {
         if self.bus.faults.delivers_twice() {
             settling.push(again());
         }
-        let (bus, membership, place) = (self.bus.clone(), self.membership.clone(), self.place.clone());
+        let (bus, membership, place) = (self.bus.clone(), self.membership.clone(), place_of(&back.letter));
         tokio::spawn(async move {
             let work = async {
                 let mut settled = join_all(settling).await;
@@ -259,8 +338,10 @@ impl BusReplayer {
 
 impl Drop for BusReplayer {
     fn drop(&mut self) {
-        if let Some(readers) = self.bus.letters.lock().readers.get_mut(&self.place) {
-            *readers -= 1;
+        for place in &self.places {
+            if let Some(readers) = self.bus.letters.lock().readers.get_mut(place) {
+                *readers -= 1;
+            }
         }
         self.bus.stored.notify_waiters();
     }
@@ -287,93 +368,26 @@ impl DeadLetters for DeadLetterAdmin {
         let letters = &self.0.letters;
         Box::pin(async move { Ok(letters.lock().kept.iter().find(|kept| kept.number == number).cloned()) })
     }
-    fn replay(&self, number: u64, _: Instant) -> BoxFuture<'_, Result<bool, TransportError>> {
+    fn replay(&self, number: u64, by: Instant) -> BoxFuture<'_, Result<bool, TransportError>> {
+        Box::pin(async move { Ok(self.replay_on(number, None, by).await? != ReplayOutcome::NotFound) })
+    }
+    fn replay_on<'a>(
+        &'a self,
+        number: u64,
+        node: Option<&'a str>,
+        _: Instant,
+    ) -> BoxFuture<'a, Result<ReplayOutcome, TransportError>> {
         Box::pin(async move {
-            let was_there = self.0.letters.send_back(number);
+            let outcome = self.0.letters.replay(number, node);
             self.0.stored.notify_waiters();
-            Ok(was_there)
+            outcome
         })
     }
     fn discard(&self, number: u64, _: Instant) -> BoxFuture<'_, Result<bool, TransportError>> {
         Box::pin(async move {
-            let was_there = self.0.letters.discard(number);
+            let was_there = self.0.letters.lock().discard(number);
             self.0.stored.notify_waiters();
             Ok(was_there)
-        })
-    }
-}
-
-/// The messages that the nodes of a service have parked on a bus.
-pub(super) struct BusParking {
-    pub(super) bus: Arc<BusHub>,
-    pub(super) service: String,
-}
-
-impl BusParking {
-    fn held<T>(&self, place: &ParkingKey, change: impl FnOnce(&mut BusParkedKey, &mut u64) -> T) -> T {
-        self.bus.letters.held(&self.service, place, change)
-    }
-}
-
-impl ParkingStore for BusParking {
-    fn look<'a>(
-        &'a self,
-        place: &'a ParkingKey,
-        _: Instant,
-    ) -> BoxFuture<'a, Result<ParkingState, TransportError>> {
-        Box::pin(async move {
-            Ok(self.held(place, |held, _| {
-                let own = held.heads.get_key_value(&place.handler);
-                let (holder, head) = own.or_else(|| held.heads.first_key_value()).unzip();
-                let holder = holder.cloned().unwrap_or_default();
-                ParkingState { head: head.copied(), holder, first: held.waiting.front().cloned() }
-            }))
-        })
-    }
-    fn hold<'a>(
-        &'a self,
-        place: &'a ParkingKey,
-        head: Option<Uuid>,
-        _: Instant,
-    ) -> BoxFuture<'a, Result<(), TransportError>> {
-        Box::pin(async move {
-            self.held(place, |held, _| match head {
-                Some(head) => drop(held.heads.insert(place.handler.clone(), head)),
-                None => drop(held.heads.remove(&place.handler)),
-            });
-            Ok(())
-        })
-    }
-    fn park<'a>(
-        &'a self,
-        place: &'a ParkingKey,
-        letter: DeadLetter,
-        _: Instant,
-    ) -> BoxFuture<'a, Result<bool, TransportError>> {
-        Box::pin(async move {
-            Ok(self.held(place, |held, last| {
-                let identity = letter.identity();
-                if held.waiting.iter().any(|(_, waiting)| waiting.identity() == identity) {
-                    return true;
-                }
-                if held.waiting.len() >= PARKED_MAX {
-                    return false;
-                }
-                *last += 1;
-                held.waiting.push_back((*last, letter));
-                true
-            }))
-        })
-    }
-    fn unpark<'a>(
-        &'a self,
-        place: &'a ParkingKey,
-        number: u64,
-        _: Instant,
-    ) -> BoxFuture<'a, Result<(), TransportError>> {
-        Box::pin(async move {
-            self.held(place, |held, _| held.waiting.retain(|(waiting, _)| *waiting != number));
-            Ok(())
         })
     }
 }

@@ -18,12 +18,17 @@ pub(crate) struct FailingHandlers {
     failures: Mutex<BTreeMap<String, EventFailure>>,
     /// True while a handler has to show that it works again: as a rule, an event that is handled costs one look.
     awaited: AtomicBool,
+    /// The last broker call that was rejected for good, and when.
+    rejected: Mutex<Option<(Instant, String)>>,
 }
 
 #[derive(Debug)]
 struct EventFailure {
     fate: EventFate,
-    sentence: String,
+    event: String,
+    cause: String,
+    /// True once the event's dead letter is stored.
+    stored: bool,
     at: Instant,
     /// True if the handler has handled an event since.
     works_again: bool,
@@ -34,13 +39,27 @@ struct EventFailure {
 pub(crate) enum EventFate {
     /// The handler is run again. Told until it handles an event.
     Retried,
-    /// The event lies with the dead letters. Told until the handler handles another one, and for a minute at least.
+    /// The event becomes a dead letter. Told until the handler handles another one, and for a minute at least.
     DeadLettered,
     /// A view lacks the event. Told until the node starts again.
     Missing,
 }
 
 impl EventFailure {
+    fn sentence(&self) -> String {
+        let Self { event, cause, .. } = self;
+        match self.fate {
+            EventFate::Retried => format!("it failed on {event} and is run again: {cause}"),
+            EventFate::DeadLettered if self.stored => {
+                format!("it gave up {event}, which is a dead letter now: {cause}")
+            }
+            EventFate::DeadLettered => {
+                format!("it gave up {event}, and no dead letter is stored yet: {cause}")
+            }
+            EventFate::Missing => format!("this view lacks {event}, which it could not handle: {cause}"),
+        }
+    }
+
     fn is_told(&self) -> bool {
         match self.fate {
             EventFate::Retried => !self.works_again,
@@ -53,19 +72,27 @@ impl EventFailure {
 impl FailingHandlers {
     /// Has the node's health tell of a failure, unless it tells of a worse one of this handler.
     pub(crate) fn failed(&self, handler: &str, event: &str, fate: EventFate, cause: &str) {
-        let sentence = match fate {
-            EventFate::Retried => format!("it failed on {event} and is run again: {cause}"),
-            EventFate::DeadLettered => format!("it gave up {event}, which is a dead letter now: {cause}"),
-            EventFate::Missing => format!("this view lacks {event}, which it could not handle: {cause}"),
-        };
         let mut failures = self.failures.lock();
         if failures.get(handler).is_some_and(|known| known.fate > fate && known.is_told()) {
             return;
         }
         let works_again = fate == EventFate::Missing; // what it handles later does not make it whole
-        let failure = EventFailure { fate, sentence, at: Instant::now(), works_again };
+        let (event, cause) = (event.to_owned(), cause.to_owned());
+        let failure = EventFailure { fate, event, cause, stored: false, at: Instant::now(), works_again };
         failures.insert(handler.to_owned(), failure);
         self.look_after(&failures);
+    }
+
+    /// Records that the dead letter of an event is stored. An empty `handler` stands for all handlers of the event.
+    pub(crate) fn dead_lettered(&self, handler: &str, event: &str) {
+        for (title, failure) in self.failures.lock().iter_mut() {
+            failure.stored |= failure.event == event && (handler.is_empty() || title == handler);
+        }
+    }
+
+    /// Reports for a minute that the broker rejected a call about dead letters or parked messages.
+    pub(crate) fn rejected(&self, sentence: String) {
+        *self.rejected.lock() = Some((Instant::now(), sentence));
     }
 
     /// The handler has handled an event.
@@ -87,11 +114,14 @@ impl FailingHandlers {
     pub(super) fn dependencies(&self) -> Vec<Dependency> {
         let mut failures = self.failures.lock();
         failures.retain(|_, failure| failure.is_told());
-        let told = failures.iter();
-        told.map(|(handler, failure)| {
-            Dependency::new(format!("handler {handler}"), false, Some(failure.sentence.clone()))
-        })
-        .collect()
+        let handlers =
+            failures.iter().map(|(handler, failure)| (format!("handler {handler}"), failure.sentence()));
+        let rejected = self.rejected.lock().clone().filter(|(at, _)| at.elapsed() < TOLD_FOR);
+        let rejected = rejected.map(|(_, sentence)| ("dead letters".to_owned(), sentence));
+        handlers
+            .chain(rejected)
+            .map(|(name, sentence)| Dependency::new(name, false, Some(sentence)))
+            .collect()
     }
 }
 
@@ -125,12 +155,17 @@ mod tests {
         let failing = FailingHandlers::default();
         let told = "handler bill: it gave up sold 1, which is a dead letter now: disk full";
         failing.failed("bill", "sold 1", EventFate::DeadLettered, "disk full");
+        failing.dead_lettered("ship", "sold 1");
+        failing.dead_lettered("bill", "sold 0");
+        check(&failing, &["handler bill: it gave up sold 1, and no dead letter is stored yet: disk full"]);
+        failing.dead_lettered("bill", "sold 1");
         failing.failed("bill", "sold 2", EventFate::Retried, "busy");
         failing.works("bill");
         check(&failing, &[told]);
         tokio::time::advance(TOLD_FOR).await;
         check(&failing, &[]);
         failing.failed("bill", "sold 1", EventFate::DeadLettered, "disk full");
+        failing.dead_lettered("", "sold 1");
         tokio::time::advance(TOLD_FOR * 2).await;
         check(&failing, &[told]);
         failing.works("bill");

@@ -302,6 +302,93 @@ mod over_nats {
         }
     }
 
+    async fn stream(server: &NatsServer, name: &str) -> nats::async_nats::jetstream::stream::Stream {
+        let client = nats::async_nats::connect(server.url()).await.unwrap();
+        nats::async_nats::jetstream::new(client).get_stream(name).await.unwrap()
+    }
+
+    async fn holds(server: &NatsServer, name: &str, messages: u64) {
+        let stream = stream(server, name).await;
+        eventually(name, || async {
+            let found = stream.get_info().await.unwrap().state.messages;
+            if found == messages { Ok(()) } else { Err(found) }
+        })
+        .await;
+    }
+
+    /// A node whose three handlers have dead-lettered 1 and parked 2 and 3.
+    async fn with_parked(server: &NatsServer, id: &str, world: &World) -> Node {
+        let one = node(server, id, world).await;
+        send(&one, [1]).await;
+        holds(server, "CONVOKE_PARKED", 3).await;
+        send(&one, [2, 3]).await;
+        holds(server, "CONVOKE_PARKED", 9).await;
+        one
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn keys_whose_dead_letters_are_gone_continue_without_another_message_and_health_reports_it() {
+        let Some(server) = NatsServer::start_or_skip("parking, letters gone").await else { return };
+        let world = World::broken_for([1]);
+        with_parked(&server, "n1", &world).await.stop().await;
+        stream(&server, "CONVOKE_DEAD").await.purge().await.unwrap();
+        let again = node(&server, "n1", &world).await;
+        holds(&server, "CONVOKE_PARKED", 0).await;
+        let mut lines = world.lines();
+        lines.sort();
+        assert_eq!(lines, ["a2", "a2", "a2", "a3", "a3", "a3"]);
+        let health = again.health().await.to_string();
+        assert!(health.contains("was evicted or has expired"), "{health}");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn what_a_removed_node_had_parked_can_be_replayed_on_its_successor_in_order() {
+        let Some(server) = NatsServer::start_or_skip("parking, node gone").await else { return };
+        let world = World::broken_for([1]);
+        with_parked(&server, "pod-a", &world).await.stop().await;
+        world.repair(1);
+        let successor = node(&server, "pod-b", &world).await;
+        let operator = nats::Transport::connect(server.url()).await.unwrap();
+        operator.reach(Duration::from_secs(10)).await.unwrap();
+        let client = operator.client_of("convoke").unwrap();
+        let gone = client.gone_nodes().await.unwrap();
+        assert_eq!(gone.iter().map(|gone| (&*gone.node, gone.parked)).collect::<Vec<_>>(), [("pod-a", 2)]);
+        assert_eq!(client.remove_gone_node(&gone[0]).await.unwrap(), 2);
+        assert_eq!(client.gone_nodes().await.unwrap(), []);
+        let letters = successor.dead_letters().unwrap();
+        for letter in
+            letters.list(&DeadLetterFilter::all().handler("follows"), 0, 100, soon()).await.unwrap().letters
+        {
+            letters.replay_on(letter.number, Some("pod-b"), soon()).await.unwrap();
+        }
+        eventually("all three are handled", || async { world.pending() == 3 }).await;
+        assert_eq!(world.lines(), ["a1", "a2", "a3"]);
+        holds(&server, "CONVOKE_PARKED", 6).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_dead_letter_that_the_broker_rejects_is_not_reported_as_stored_and_its_command_stays() {
+        let Some(server) = NatsServer::start_or_skip("parking, rejected").await else { return };
+        let world = World::broken_for([1]);
+        let one = node(&server, "n1", &world).await;
+        let jetstream =
+            nats::async_nats::jetstream::new(nats::async_nats::connect(server.url()).await.unwrap());
+        let mut config = stream(&server, "CONVOKE_DEAD").await.cached_info().config.clone();
+        config.max_message_size = 1;
+        jetstream.update_stream(&config).await.unwrap();
+        send(&one, [1]).await;
+        let health = async || one.health().await.to_string();
+        eventually("health reports the rejection", || async {
+            health().await.contains("failed to store a dead letter")
+        })
+        .await;
+        assert!(health().await.contains("no dead letter is stored yet"), "{}", health().await);
+        assert!(!health().await.contains("is a dead letter now"), "{}", health().await);
+        holds(&server, "CONVOKE_JOBS", 1).await;
+        world.repair(1);
+        eventually("the nacked messages are handled", || async { world.pending() == 3 }).await;
+    }
+
     #[tokio::test(flavor = "multi_thread")]
     async fn what_is_parked_at_the_broker_outlives_its_node_and_follows_in_order() {
         let Some(server) = NatsServer::start_or_skip("parking").await else { return };

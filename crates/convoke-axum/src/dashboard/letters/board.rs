@@ -5,7 +5,7 @@ use std::{
 
 use convoke_core::{
     Mediator,
-    backend::transport::TransportError,
+    backend::transport::{Subscription, TransportError},
     dead_letter::{DeadLetterFilter, StoredDeadLetter},
 };
 use serde::Serialize;
@@ -49,6 +49,8 @@ pub(in crate::dashboard) struct DeadLetterGroup {
     since_unix_ms: u64,
     /// The nodes on which the handler gave up, as a text.
     on: String,
+    /// True if the handler runs on every node, so that its dead letters can be replayed on another one.
+    per_node: bool,
     #[serde(skip)]
     nodes: BTreeSet<String>,
 }
@@ -109,6 +111,7 @@ impl DeadLetterGroup {
             last: letter.number,
             since_unix_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
             on: String::new(),
+            per_node: false,
             nodes: BTreeSet::new(),
         }
     }
@@ -116,6 +119,7 @@ impl DeadLetterGroup {
     fn add(&mut self, letter: &StoredDeadLetter) {
         self.count += 1;
         self.last = letter.number;
+        self.per_node |= letter.letter.subscription == Subscription::Node;
         if !self.nodes.contains(&letter.letter.node) {
             self.nodes.insert(letter.letter.node.clone());
         }

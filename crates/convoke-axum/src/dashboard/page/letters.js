@@ -38,16 +38,19 @@ async function call(path, body) {
 const messages = count => `${count.toLocaleString("en")} ${count === 1 ? "message" : "messages"}`;
 
 /** One request does a part of many letters. */
-async function settle({ first, last, count }, path, done, say) {
-  let settled = 0, refused = 0;
+async function settle({ first, last, count, per_node }, path, done, say) {
+  let settled = 0, refused = 0, waiting = 0;
   for (let next = first; next;) {
     const result = await call(path, { first: next, last });
     settled += result.done;
     refused += result.refused;
+    waiting += result.waiting ?? 0;
     next = result.next;
     if (next) say(`${settled.toLocaleString("en")} of ${messages(count)} ${done}.`);
   }
-  return `${messages(settled)} ${done}.${refused ? ` The broker refused ${refused}: the log says why.` : ""}`;
+  return `${messages(settled)} ${done}.${refused ? ` The broker refused ${refused}: the log says why.` : ""}`
+    + (waiting ? ` Waiting for a node that is not running: ${messages(waiting)}.` : "")
+    + (waiting && per_node ? " If that node is gone for good, choose Replay here." : "");
 }
 
 const Letter = ({ letter }) => html`<article><p>${letter.errors.join(": ") || "No error is known."}</p>
@@ -62,6 +65,7 @@ function Group({ group, canReplay, act }) {
     show(found);
   };
   const replay = say => settle(group, "/replay", "replayed", say);
+  const replayHere = say => settle(group, "/replay-here", "replayed", say);
   const drop = async say => {
     $("what").textContent = `Drop ${messages(group.count)} of ${who} for good?`;
     return await asked($("sure")) ? settle(group, "/drop", "dropped", say) : "";
@@ -70,7 +74,7 @@ function Group({ group, canReplay, act }) {
     aria-expanded=${deed === look ? !!letters : undefined}>${name}</button>`;
   return html`<li><p><span class="alarm">${group.count.toLocaleString("en")} × ${who}</span> ${!letters && error.current}
       <small>${group.message}, first ${ago(group.since_unix_ms)} ago, on ${group.on}</small></p>
-    ${canReplay && html`<div>${button("Look", look)}${button("Replay", replay)}${button("Drop", drop)}</div>`}
+    ${canReplay && html`<div>${button("Look", look)}${button("Replay", replay)}${group.per_node && button("Replay here", replayHere)}${button("Drop", drop)}</div>`}
     ${letters && html`<section aria-label="Letters">${letters.map(letter => html`<${Letter} key=${letter.number} letter=${letter} />`)}
       ${group.count > letters.length && html`<small>and ${messages(group.count - letters.length)} more</small>`}</section>`}</li>`;
 }

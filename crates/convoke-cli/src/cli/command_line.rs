@@ -1,0 +1,93 @@
+//! The whole command line: [`Cli`], plus the commands and flags that its exhaustive types cannot take.
+use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
+
+use super::{BulkFlags, Cli, DeadCommand, Global, Run};
+
+/// The id of `dead replay --on`.
+const ON: &str = "on";
+
+/// The parsed arguments of the program `convoke`. Pass them to [`run_command_line`](crate::run_command_line).
+#[derive(Debug)]
+pub struct CommandLine(pub(crate) Action);
+
+#[derive(Debug)]
+pub(crate) enum Action {
+    Cli(Cli),
+    ReplayOn { node: String, flags: BulkFlags, global: Global },
+    Extra { command: ExtraCommand, global: Global },
+}
+
+// No doc comment: clap would take it for the description of the program.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ExtraCommand {
+    /// Deletes the consumers of nodes that are gone for good, such as replaced pods.
+    ///
+    /// Their waiting replays and parked messages become dead letters. A node that is connected is never touched.
+    Prune(PruneFlags),
+}
+
+/// Which nodes `convoke prune` removes.
+#[derive(Debug, Clone, Default, Args)]
+#[non_exhaustive]
+pub struct PruneFlags {
+    /// The ids of the nodes, as `convoke doctor` lists them.
+    #[arg(value_name = "NODE", required_unless_present_any = ["yes", "dry_run"])]
+    pub nodes: Vec<String>,
+    /// Only nodes of this service.
+    #[arg(long, value_name = "NAME")]
+    pub service: Option<String>,
+    /// Lists the nodes, and changes nothing.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Removes every node that is not running, including those that are only restarting.
+    #[arg(long)]
+    pub yes: bool,
+}
+
+impl CommandFactory for CommandLine {
+    fn command() -> Command {
+        let on = Arg::new(ON).long(ON).value_name("NODE").help(
+            "Runs per-node handlers on this node instead of the one that failed. Use it if that one is gone for good",
+        );
+        let add_on = |command: Command| match command.get_name() {
+            "replay" => command.arg(on.clone()),
+            _ => command,
+        };
+        ExtraCommand::augment_subcommands(Cli::command()).mut_subcommands(|command| {
+            match command.get_name() {
+                "dead" => command.mut_subcommands(add_on),
+                _ => command,
+            }
+        })
+    }
+
+    fn command_for_update() -> Command {
+        Self::command()
+    }
+}
+
+impl FromArgMatches for CommandLine {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        if matches.subcommand_name().is_some_and(ExtraCommand::has_subcommand) {
+            let (command, global) =
+                (ExtraCommand::from_arg_matches(matches)?, Global::from_arg_matches(matches)?);
+            return Ok(Self(Action::Extra { command, global }));
+        }
+        let replay = matches.subcommand_matches("dead").and_then(|dead| dead.subcommand_matches("replay"));
+        Ok(Self(
+            match (Cli::from_arg_matches(matches)?, replay.and_then(|replay| replay.get_one::<String>(ON))) {
+                (Cli { command: Run::Dead { command: DeadCommand::Replay(flags) }, global }, Some(node)) => {
+                    Action::ReplayOn { node: node.clone(), flags, global }
+                }
+                (cli, _) => Action::Cli(cli),
+            },
+        ))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl Parser for CommandLine {}
