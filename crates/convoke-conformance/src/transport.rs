@@ -1,4 +1,4 @@
-//! The promises of [`Transport`].
+//! The conformance suite for [`Transport`].
 //!
 //! ```
 //! use std::sync::Arc;
@@ -24,8 +24,8 @@
 //! # fn main() {}
 //! ```
 //!
-//! A fixture that starts a server may answer `None` after saying that the test it is told is skipped.
-//! [`Responder`], [`Listener`] and [`Gate`] are of use in a backend's own tests, too.
+//! A fixture that cannot start its server may report that the test is skipped and return `None`. You can also
+//! use [`Responder`], [`Listener`] and [`Gate`] in your backend's own tests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,9 +89,9 @@ const OTHER_EVENT: &str = "conformance.undone.v1";
 /// How much later than promised something may happen on a busy machine.
 const LATE: Duration = Duration::from_secs(2);
 
-/// A broker of the test's own, or a namespace that nobody used before.
+/// Provides transports on a private broker, or in an unused namespace.
 pub trait Fixture {
-    /// The transport of one more node, not opened yet.
+    /// Returns an unopened transport for one more node.
     fn transport(&self) -> impl Future<Output = Arc<dyn Transport>>;
 
     /// The identity of a node of this name.

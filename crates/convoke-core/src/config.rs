@@ -2,65 +2,76 @@ use std::time::Duration;
 
 use crate::Limits;
 
-/// The configuration of a node. Every value has a default that suits a small service.
+/// The configuration of a node. The defaults suit a small service.
+///
+/// ```
+/// # use convoke_core::{App, Config};
+/// # use std::time::Duration;
+/// let mut config = Config::default();
+/// config.request_timeout = Duration::from_secs(2);
+/// let app = App::new("orders").config(config);
+/// ```
 #[derive(Debug, Clone, serde::Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Config {
-    /// Environment or tenant; the first token of every subject. Letters, digits, `-`, `_`. Default: `convoke`.
+    /// The environment or tenant, used as the first token of every subject. It may contain letters, digits,
+    /// `-` and `_`. Default: `convoke`.
     pub namespace: String,
-    /// The deadline of a call that sets none of its own with `.timeout(..)`. Default: 10 s.
+    /// The timeout of calls that do not set one with `.timeout(..)`. Default: 10 s.
     #[serde(with = "crate::duration")]
     pub request_timeout: Duration,
-    /// The longest time that one run of a handler may take; a caller's deadline shortens it. Default: 30 s.
+    /// The maximum duration of one handler attempt. The caller's deadline can shorten it. Default: 30 s.
     #[serde(with = "crate::duration")]
     pub handler_timeout: Duration,
-    /// Runs of one handler at once. At least 1. Default: 256.
+    /// The maximum number of concurrent executions of each handler. At least 1. Default: 256.
     pub concurrency: usize,
-    /// Requests per handler that wait for a run; more are answered `Overloaded`. Default: 1024.
+    /// The maximum number of queued requests per handler. Further requests fail with `Overloaded`.
+    /// Default: 1024.
     pub queue_max: usize,
-    /// Events of the node, events of each of its groups, and enqueued commands of each type that run on it at once.
-    /// At least 1. Default: 256.
+    /// The maximum number of in-flight messages on this node. It applies separately to the node's own events,
+    /// each group's events, and each type of enqueued command. At least 1. Default: 256.
     pub in_flight_max: usize,
-    /// The time for which a claim holds without renewal. It is renewed at a third of it. After this time, and the broker's (`ack_wait`
-    /// in `nats::Config`), another node takes over what a dead one had in hand. Default: 4 s.
+    /// How long a claim stays valid without renewal. It is renewed after a third of this time. If a node
+    /// dies, another node takes over its work after this time and the broker's `ack_wait` (in
+    /// `nats::Config`). Default: 4 s.
     #[serde(with = "crate::duration")]
     pub lease: Duration,
-    /// The time for which outcomes of idempotent commands are kept. Default: 24 h.
+    /// How long the outcomes of idempotent commands are kept. Default: 24 h.
     #[serde(with = "crate::duration")]
     pub retention: Duration,
-    /// Runs for an event or an enqueued command that may fault before it is a dead letter. At least 1. Default: 5.
+    /// The number of failed attempts after which an event or enqueued command is dead-lettered. At least 1.
+    /// Default: 5.
     pub attempts_max: u32,
-    /// The pause after the first of these runs. It doubles with each, and is shortened at random by up to a
-    /// half. Default: 200 ms.
+    /// The delay after the first failed attempt. It doubles after each attempt, and jitter shortens it by up
+    /// to half. Default: 200 ms.
     #[serde(with = "crate::duration")]
     pub backoff: Duration,
-    /// The longest such pause. Default: 30 s.
+    /// The maximum delay between attempts. Default: 30 s.
     #[serde(with = "crate::duration")]
     pub backoff_max: Duration,
-    /// The time for which one attempt of a `send` of an idempotent command waits before it is repeated under the same
-    /// key. While the retry budget is empty, the attempt keeps waiting. Default: 3 s.
+    /// How long `send` waits for one attempt of an idempotent command before it retries with the same key. If
+    /// the retry budget is empty, it keeps waiting instead. Default: 3 s.
     #[serde(with = "crate::duration")]
     pub attempt_timeout: Duration,
-    /// The time for which a request for the leader waits while there is none, as during an election. Never longer than
-    /// the request itself may. Default: 2 s.
+    /// How long a request for the leader waits if there is no leader, for example during an election. The
+    /// request's deadline can shorten it. Default: 2 s.
     #[serde(with = "crate::duration")]
     pub leader_wait: Duration,
-    /// The longest time that a request that was forwarded to the leader may take. Never longer than the request itself
-    /// may. Default: 30 s.
+    /// The timeout of a request that is forwarded to the leader. The request's deadline can shorten it.
+    /// Default: 30 s.
     #[serde(with = "crate::duration")]
     pub forward_timeout: Duration,
-    /// The time for which a stopping node waits for what runs. Default: 10 s.
+    /// How long a graceful shutdown waits for in-flight work. Default: 10 s.
     #[serde(with = "crate::duration")]
     pub leave_timeout: Duration,
-    /// Messages of a service that may wait in its outbox while the broker is away. Beyond that, handlers that
-    /// stage messages take no new work. At least 1. Default: 100,000.
+    /// The maximum number of messages in the service's outbox while the broker is unavailable. At this limit,
+    /// handlers that stage messages accept no new work. At least 1. Default: 100,000.
     pub outbox_max: usize,
-    /// The interval at which a node looks for messages that another one left in the outbox. At least 10 ms. Default: 2
-    /// s.
+    /// How often a node checks the outbox for messages left by other nodes. At least 10 ms. Default: 2 s.
     #[serde(with = "crate::duration")]
     pub outbox_sweep: Duration,
-    /// Bounds for what is decoded.
+    /// The limits on decoded payloads.
     pub limits: Limits,
 }
 

@@ -1,4 +1,4 @@
-//! Messages that no handler could handle: what is kept of them, and how they come back.
+//! Dead letters: messages that could not be handled, and the API to list, replay and drop them.
 
 use std::time::{Duration, SystemTime};
 
@@ -6,25 +6,26 @@ use tokio::time::Instant;
 
 use crate::{BoxFuture, Incoming, Subscription, TransportError, TransportErrorKind};
 
-/// A message that no handler could handle.
+/// A message that could not be handled, with the details of its failure.
+#[doc(alias = "DLQ", alias = "poison message")]
 #[derive(Debug, Clone)]
 pub struct DeadLetter {
     /// The message.
     pub message: Incoming,
-    /// The handler that gave up, such as `Orders::on_placed`; empty when none did, as for a message
-    /// that could not be decoded.
+    /// The handler that failed, such as `Orders::on_placed`. Empty if no handler ran, for example because the
+    /// message could not be decoded.
     pub handler: String,
-    /// The node it ran on.
+    /// The node on which the message failed.
     pub node: String,
-    /// The subscription that was to handle the message, and is again when it is replayed.
+    /// The subscription that received the message. A replay goes to the same subscription.
     pub subscription: Subscription,
-    /// The error and what caused it.
+    /// The error and its causes.
     pub errors: Vec<String>,
-    /// The number of times that the message ran and faulted.
+    /// The number of failed attempts.
     pub attempts: u32,
-    /// The number of times that the letter was replayed before.
+    /// The number of earlier replays of this message.
     pub replays: u32,
-    /// True if later messages of its key are parked behind it, until it is replayed or dropped.
+    /// True if later messages with the same key are parked until this dead letter is replayed or dropped.
     pub holds: bool,
 }
 
@@ -40,12 +41,13 @@ impl Subscription {
 }
 
 impl DeadLetter {
-    /// Whom a replay goes to, as one word of the letter's wire form: `node.<node>`, `group.<group>` or `jobs.all`.
+    /// Returns the target of a replay in its wire form: `node.<node>`, `group.<group>` or `jobs.all`.
     pub fn target(&self) -> String {
         self.subscription.target(&self.node)
     }
 
-    /// Equal for letters that tell of the same failure: a message, who was to handle it, and which of its replays.
+    /// Returns an ID for the failure. It is equal for dead letters with the same message, target, handler and
+    /// replay number.
     pub fn identity(&self) -> String {
         format!("{}-{}-{}-{}", self.message.envelope.id(), self.target(), self.handler, self.replays)
     }
@@ -70,18 +72,20 @@ impl DeadLetter {
     }
 }
 
-/// The facts that a replayed dead letter carries.
+/// The metadata of a replayed dead letter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Replay {
-    /// The handler it is for; empty for all of its name that have not handled it.
+    /// The handler to run. If it is empty, the replay goes to all handlers of the message that have not
+    /// handled it yet.
     pub handler: String,
     /// 1 for the first replay of a message.
     pub number: u32,
-    /// The time for which it is to be remembered that it was handled: a letter lives so long.
+    /// How long to remember that the replay was handled. This equals the retention of dead letters.
     pub keep: Duration,
-    /// True if its letter held its key.
+    /// True if the dead letter was blocking its key.
     pub holds: bool,
-    /// True if the letter was dropped: it is not handled, and lets go what is parked behind it.
+    /// True if the dead letter was dropped. The message is not handled, and the messages parked behind it are
+    /// released.
     pub skip: bool,
 }
 
@@ -97,39 +101,39 @@ pub enum ReplayOutcome {
     NotFound,
 }
 
-/// A dead letter where it lies.
+/// A dead letter with its storage metadata.
 #[derive(Debug, Clone)]
 pub struct StoredDeadLetter {
-    /// Names it in its store; later ones are higher.
+    /// The dead letter's number in its store. Later dead letters have higher numbers.
     pub number: u64,
-    /// The time at which the letter was stored.
+    /// When the dead letter was stored.
     pub dead_lettered_at: SystemTime,
-    /// The service whose handler gave up.
+    /// The service whose handler failed.
     pub service: String,
     /// The dead letter itself.
     pub letter: DeadLetter,
 }
 
-/// A filter for dead letters. Nothing set: all of them.
+/// A filter for dead letters. An empty filter matches all of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DeadLetterFilter {
-    /// Of this service.
+    /// Matches only this service.
     pub service: Option<String>,
-    /// Of this wire name.
+    /// Matches only this wire name.
     pub name: Option<String>,
-    /// Of this handler, such as `Orders::on_placed`.
+    /// Matches only this handler, such as `Orders::on_placed`.
     pub handler: Option<String>,
-    /// Of this node.
+    /// Matches only this node.
     pub node: Option<String>,
-    /// DeadLettered at least so long ago.
+    /// Matches only dead letters that are at least this old.
     pub older_than: Option<Duration>,
-    /// DeadLettered at most so long ago.
+    /// Matches only dead letters that are at most this old.
     pub younger_than: Option<Duration>,
 }
 
 impl DeadLetterFilter {
-    /// All letters.
+    /// Creates a filter that matches all dead letters.
     pub fn all() -> Self {
         Self::default()
     }
@@ -170,7 +174,7 @@ impl DeadLetterFilter {
         self
     }
 
-    /// Returns `true` if a letter is one of these.
+    /// Returns `true` if the dead letter matches this filter.
     pub fn matches(&self, letter: &StoredDeadLetter) -> bool {
         let same = |wanted: &Option<String>, value: &str| wanted.as_deref().is_none_or(|text| text == value);
         let age = SystemTime::now().duration_since(letter.dead_lettered_at).unwrap_or_default();
@@ -183,27 +187,31 @@ impl DeadLetterFilter {
     }
 }
 
-/// Some of the letters, oldest first.
+/// A page of dead letters, oldest first.
 #[derive(Debug, Clone, Default)]
 pub struct DeadLetterPage {
-    /// At most as many as were asked for, and fewer when the look took long: [`next`](Self::next) tells the end.
+    /// The dead letters. A slow scan may return fewer than requested, so use [`next`](Self::next) to detect
+    /// the end.
     pub letters: Vec<StoredDeadLetter>,
-    /// The number to ask for next, as `after`. `None`: there are no more.
+    /// The value to pass as `after` for the next page, or `None` on the last page.
     pub next: Option<u64>,
 }
 
-/// The dead letters of a namespace: to look at, to replay, to drop.
+/// Lists, replays and drops the dead letters of a namespace.
 ///
 /// # Contract
-/// - A replay goes to the handler that gave up, and to nobody else: on the node that failed, to one node of the
-///   group, to one node of the service whose command it was. It waits for a node that is away.
-/// - A dead letter is removed once its replay is stored for a running node. If none is running, the dead letter stays
-///   until a node has taken the replay.
-/// - If a dead letter is replayed twice, after a crash or by two callers, the handler still completes only one run. A
-///   replay that fails again creates a new dead letter, whose `replays` is one higher.
-/// - If a dead letter that holds a key is evicted, the key is released as if the dead letter had been dropped.
+/// - A replay goes only to the handler that failed. It runs on the node that failed, on one node of the
+///   group, or on one node that handles the command. If no such node is running, the replay waits.
+/// - A dead letter is removed once its replay is stored for a running node. If none is running, the dead
+///   letter stays until a node has taken the replay.
+/// - If a dead letter is replayed twice, after a crash or by two callers, the handler still completes only
+///   once. If the replay fails, it creates a new dead letter whose `replays` is one higher.
+/// - If a dead letter that blocks a key is evicted, the key is released as if the dead letter had been
+///   dropped.
+#[doc(alias = "DLQ", alias = "dead letter queue")]
 pub trait DeadLetters: Send + Sync {
-    /// Letters behind the number `after`, at most `limit` of them, of at most 1,000. Start with 0.
+    /// Lists up to `limit` dead letters with numbers greater than `after`. Start with 0. A page has at most
+    /// 1,000.
     fn list<'a>(
         &'a self,
         filter: &'a DeadLetterFilter,
@@ -211,7 +219,7 @@ pub trait DeadLetters: Send + Sync {
         limit: usize,
         by: Instant,
     ) -> BoxFuture<'a, Result<DeadLetterPage, TransportError>>;
-    /// Shows one letter with everything in it. `None`: there is none of this number.
+    /// Returns one complete dead letter, or `None` if the number does not exist.
     fn show(
         &self,
         number: u64,
@@ -242,9 +250,9 @@ pub trait DeadLetters: Send + Sync {
             Ok(if self.replay(number, by).await? { ReplayOutcome::Sent } else { ReplayOutcome::NotFound })
         })
     }
-    /// Takes a letter away for good. `false`: there is none of this number.
+    /// Deletes a dead letter permanently. Returns `false` if the number does not exist.
     fn discard(&self, number: u64, by: Instant) -> BoxFuture<'_, Result<bool, TransportError>>;
 }
 
-/// The most letters on one page.
+/// The maximum number of dead letters on one page.
 pub const DEAD_LETTER_PAGE_MAX: usize = 1000;

@@ -22,12 +22,12 @@ pub(crate) struct OutageLines {
     pub(crate) retried: LogLimit,
 }
 
-/// Lets one log line a second through, with how many occasions it stands for.
+/// Limits a repeating log message to one line per second, and counts the occurrences.
 ///
 /// ```
-/// let refused = convoke_core::backend::transport::LogLimit::default();
-/// assert_eq!(refused.count(), Some(1)); // write a line
-/// assert_eq!(refused.count(), None); // the next one tells of this
+/// let limit = convoke_core::backend::transport::LogLimit::default();
+/// assert_eq!(limit.count(), Some(1)); // write a line
+/// assert_eq!(limit.count(), None); // the next line's count includes this occurrence
 /// ```
 #[derive(Debug, Default)]
 pub struct LogLimit(Mutex<CountedOccasions>);
@@ -39,7 +39,7 @@ struct CountedOccasions {
 }
 
 impl LogLimit {
-    /// Counts an occasion. When a line is due: all that were counted since the last one.
+    /// Counts an occurrence. If a line is due, returns the number of occurrences since the previous line.
     pub fn count(&self) -> Option<u64> {
         let now = Instant::now();
         let mut counted = self.0.lock();

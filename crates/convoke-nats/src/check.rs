@@ -33,12 +33,12 @@ const CONNECT_WAIT: Duration = Duration::from_secs(3);
 /// The longest time that the streams may take to answer.
 const ANSWER_WAIT: Duration = Duration::from_millis(1500);
 
-/// Compares a server with what nodes of this configuration need, and changes nothing.
+/// Checks a NATS server against this configuration, without changing anything.
 ///
-/// `stores` says whose namespace it is, and how its buckets are declared. What is fine is told as well.
+/// `stores` provides the namespace and the bucket settings. The result also includes the checks that passed.
 ///
 /// # Errors
-/// When the configuration cannot work, or the server cannot be asked.
+/// Returns an error if the configuration is invalid or the server cannot be queried.
 pub async fn check(config: &Config, stores: &StoresConfig) -> Result<Vec<Finding>, Error> {
     let names = NodeSubjects::of_namespace(&stores.namespace)?;
     let wanted: Vec<Value> = declare::streams(config, &names)

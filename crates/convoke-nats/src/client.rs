@@ -28,9 +28,9 @@ use crate::{
     wire,
 };
 
-/// Talks to the nodes of a namespace by wire names, which a program may learn when it runs.
+/// A client that calls the nodes of a namespace by wire name, so the names can be chosen at runtime.
 ///
-/// It is no node: it declares nothing in the server, and leaves nothing behind there. What it sends, it sends once.
+/// It is not a node, and creates nothing on the server. It sends each message once and does not retry.
 ///
 /// ```no_run
 /// # async fn ask() -> Result<(), Box<dyn std::error::Error>> {
@@ -63,10 +63,12 @@ impl NamespaceClient {
         crate::ConsumerGroups { names: self.names.clone(), server: self.server.clone() }
     }
 
-    /// Sends a command to one node that handles it, and waits for the answer, which is in the codec of the command.
+    /// Sends a command to one node that handles it, and waits for the response. The response uses the
+    /// command's codec.
     ///
     /// # Errors
-    /// When the name is no wire name, or the server does not allow us to send it: it reached nobody then.
+    /// Returns an error if the wire name is invalid or the server denies permission. The command was not
+    /// delivered in either case.
     pub async fn send(
         &self,
         name: &str,
@@ -77,10 +79,10 @@ impl NamespaceClient {
         self.request(MessageKind::Command, name, payload, envelope, deadline).await
     }
 
-    /// Asks one node that handles the query, as [`send`](Self::send) does.
+    /// Sends a query to one node that handles it, like [`send`](Self::send).
     ///
     /// # Errors
-    /// Those of [`send`](Self::send).
+    /// The same as [`send`](Self::send).
     pub async fn query(
         &self,
         name: &str,
@@ -112,10 +114,11 @@ impl NamespaceClient {
         })
     }
 
-    /// Stores an event for everybody who handles it. Events of one key are handled in order.
+    /// Publishes an event. Events with the same key are handled in order.
     ///
     /// # Errors
-    /// When the name is no wire name, or the stream does not confirm the event: the text says whether it may be stored.
+    /// Returns an error if the wire name is invalid or the stream does not confirm the event. The message
+    /// states whether the event may have been stored.
     pub async fn publish(
         &self,
         name: &str,
@@ -133,10 +136,11 @@ impl NamespaceClient {
         self.unless_denied(&subject, stored).await?.map_err(unconfirmed)
     }
 
-    /// Listens to the events of these wire names; to all events of the namespace when there is no name.
+    /// Subscribes to the events with these wire names, or to all events of the namespace if the list is
+    /// empty.
     ///
     /// # Errors
-    /// When a name is no wire name, or the transport was closed.
+    /// Returns an error if a wire name is invalid or the transport is closed.
     pub async fn subscribe<N: AsRef<str>>(&self, names: &[N]) -> Result<EventSubscription, Error> {
         let subject = |name: &N| {
             let subject = self.names.stored_in_all(StreamSource::Events, name.as_ref());
@@ -150,12 +154,14 @@ impl NamespaceClient {
         EventSubscription::open(self.names.clone(), subjects, &self.server.link).await
     }
 
-    /// Asks the nodes of a service, or all nodes of the namespace, and gathers the answers until the deadline.
+    /// Queries the nodes of a service, or all nodes of the namespace, and collects their replies until the
+    /// deadline.
     ///
-    /// A node that has not answered by then is missing, as are those beyond the first ten thousand.
+    /// Late replies are omitted, as are any after the first ten thousand.
     ///
     /// # Errors
-    /// When no service can have this name, there is no connection, or the server does not allow us to ask.
+    /// Returns an error if the service name is invalid, there is no connection, or the server denies
+    /// permission.
     pub async fn ask_nodes(
         &self,
         service: Option<&str>,

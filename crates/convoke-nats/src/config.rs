@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 pub use auth::{Auth, Tls};
 
-/// How a node talks to NATS.
+/// The configuration of a node's NATS connection and streams.
 ///
 /// ```
 /// use std::time::Duration;
@@ -24,29 +24,30 @@ pub use auth::{Auth, Tls};
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Config {
-    /// Where the servers are; any of them will do. Default: `nats://127.0.0.1:4222`.
+    /// The server URLs. The client connects to any one of them. Default: `nats://127.0.0.1:4222`.
     pub urls: Vec<String>,
-    /// Who we are. Default: nobody.
+    /// The credentials. Default: none.
     pub auth: Auth,
-    /// How the connection is protected. Default: as the server asks.
+    /// The TLS settings. Default: TLS if the server requires it.
     pub tls: Tls,
-    /// How often a silent server is asked whether it is there. After the third time another one is tried. Default: 1 s.
+    /// How often an idle connection is pinged. After three unanswered pings, the client tries another server.
+    /// Default: 1 s.
     #[serde(with = "convoke_core::backend::duration")]
     pub ping_interval: Duration,
-    /// Longest pause between two attempts to connect; each is shortened at random. Default: 2 s.
+    /// The maximum delay between connection attempts. Jitter shortens each delay. Default: 2 s.
     #[serde(with = "convoke_core::backend::duration")]
     pub reconnect_delay_max: Duration,
-    /// What the subjects that answers come to begin with. `_INBOX.<namespace>.<service>` lets a server keep them to the
-    /// service, see [`permissions`](crate::permissions()). Begins with `_INBOX`, as answers go nowhere else. Default:
-    /// `_INBOX`.
+    /// The prefix of reply subjects, which must start with `_INBOX`. Use `_INBOX.<namespace>.<service>` so
+    /// that [`permissions`](crate::permissions()) can keep a service's replies private. Default: `_INBOX`.
     pub inbox_prefix: String,
-    /// What the servers must survive: it sets how many copies there are, and what the start check refuses.
+    /// The required durability. It sets the number of replicas and the strictness of the startup check.
     /// Default: `fast`.
     pub profile: Profile,
-    /// Copies of each stream: 1, 3 or 5. Not fewer than the profile's, which are the default.
+    /// The number of replicas of each stream: 1, 3 or 5. It cannot be lower than the profile's. Default: as
+    /// the profile requires.
     pub replicas: Option<usize>,
-    /// Says that every server runs with `sync_interval: always`, which no client can see. The profile `strict` wants
-    /// it said. Default: false.
+    /// Confirms that every server runs with `sync_interval: always`, which a client cannot check. The
+    /// `strict` profile requires this. Default: false.
     pub fsync_confirmed: bool,
     /// The stream of events.
     pub events: EventConfig,
@@ -54,69 +55,76 @@ pub struct Config {
     pub jobs: JobConfig,
     /// The stream of dead letters.
     pub dead: DeadLetterConfig,
-    /// Events and enqueued commands on their way to the server that it has not confirmed. At least 1. Default: 256.
+    /// The maximum number of published events and enqueued commands that the server has not confirmed yet. At
+    /// least 1. Default: 256.
     pub publish_window: usize,
-    /// How long a node may be down before the server forgets where it stopped. Default: 7 days.
+    /// How long a node can be down before the server forgets its position in the stream. Default: 7 days.
     #[serde(with = "convoke_core::backend::duration")]
     pub inactive_threshold: Duration,
-    /// How long a node may be silent about a message before another one gets it. Default: 4 s.
+    /// How long the server waits for an acknowledgement or progress report before it redelivers a message.
+    /// Default: 4 s.
     #[serde(with = "convoke_core::backend::duration")]
     pub ack_wait: Duration,
-    /// How often a message is delivered before it counts as one that ends each node that takes it, and becomes a dead
-    /// letter. Deliveries that were handed back count, and are spread over minutes. At least 2. Default: 30.
+    /// The number of deliveries after which a message is presumed to crash its node and is dead-lettered.
+    /// Nacked deliveries count too, and are spread over minutes. At least 2. Default: 30.
     pub deliveries_max: u32,
-    /// Messages of one work queue that all its nodes may have in flight together. The queues are: the enqueued commands of
-    /// one type, the delayed commands of one type, and the events of one group that have no key. At least 1. Where nodes
-    /// differ, the one that attached last decides. Default: only each node's own limit, the service's `in_flight_max`.
+    /// The maximum number of in-flight messages per work queue, across all nodes. Each command type has one
+    /// queue for immediate jobs and one for delayed jobs, and each group has one for its unkeyed events. If
+    /// nodes disagree, the one that attached last wins. At least 1. Default: no limit except each node's
+    /// `in_flight_max`.
     pub shared_in_flight_max: Option<u32>,
 }
 
-/// The stream of events. Equal on all nodes: a stream that differs is never changed.
+/// The settings of the event stream. Use the same values on all nodes, because an existing stream is never
+/// modified.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct EventConfig {
-    /// The time for which an event is kept. Default: 7 days.
+    /// How long events are retained. Default: 7 days.
     #[serde(with = "convoke_core::backend::duration")]
     pub max_age: Duration,
-    /// Size of the stream; the oldest events make room. Default: 1 GiB.
+    /// The maximum size of the stream. If it is full, the oldest events are discarded. Default: 1 GiB.
     pub stream_bytes_max: u64,
-    /// Size of one event. Default: 1 MiB.
+    /// The maximum size of one event. Default: 1 MiB.
     pub event_bytes_max: u32,
-    /// For how long an event that is published again is recognised. Default: 2 min.
+    /// How long the server deduplicates republished events. Default: 2 min.
     #[serde(with = "convoke_core::backend::duration")]
     pub duplicate_window: Duration,
 }
 
-/// The streams of enqueued commands: of those that wait for a node, and of those that wait for their time. What
-/// they have no room for is refused; nothing in them is dropped.
+/// The settings of the two streams for enqueued commands: one for immediate commands and one for delayed
+/// commands.
+///
+/// A full stream rejects new commands. It never discards stored ones.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct JobConfig {
-    /// Commands that may wait for a node. Default: 1,000,000.
+    /// The maximum number of commands waiting for a node. Default: 1,000,000.
     pub waiting_max: u64,
-    /// Commands that may wait for their time. Counted before each is stored, so that several at once may exceed
-    /// it a little. Default: 100,000.
+    /// The maximum number of delayed commands. It is checked before each one is stored, so concurrent callers
+    /// may exceed it slightly. Default: 100,000.
     pub scheduled_max: u64,
-    /// Size of each of the two streams. Default: 512 MiB.
+    /// The maximum size of each of the two streams. Default: 512 MiB.
     pub stream_bytes_max: u64,
-    /// Size of one command. Default: 1 MiB.
+    /// The maximum size of one command. Default: 1 MiB.
     pub job_bytes_max: u32,
-    /// For how long a command that is enqueued again is recognised. Default: 2 min.
+    /// How long the server deduplicates commands that are enqueued again. Default: 2 min.
     #[serde(with = "convoke_core::backend::duration")]
     pub duplicate_window: Duration,
 }
 
-/// The stream of dead letters.
+/// The settings of the dead-letter stream.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct DeadLetterConfig {
-    /// The time for which a dead letter is kept. Default: 30 days.
+    /// How long dead letters are retained. Default: 30 days.
     #[serde(with = "convoke_core::backend::duration")]
     pub max_age: Duration,
-    /// Size of the stream; the oldest letters make room. Default: 256 MiB.
+    /// The maximum size of the stream. If it is full, the oldest dead letters are discarded.
+    /// Default: 256 MiB.
     pub stream_bytes_max: u64,
 }
 
@@ -176,7 +184,7 @@ impl Default for DeadLetterConfig {
 }
 
 impl Config {
-    /// The defaults, for one server or several with commas between them.
+    /// Creates the default configuration for one server URL, or several separated by commas.
     pub fn new(urls: impl AsRef<str>) -> Self {
         let urls = urls.as_ref().split(',').map(|url| url.trim().to_owned()).collect();
         Self { urls, ..Self::default() }
@@ -216,12 +224,12 @@ impl Config {
         self.profile = profile;
         self
     }
-    /// Says that every server runs with `sync_interval: always`.
+    /// Confirms that every server runs with `sync_interval: always`.
     pub fn fsync_confirmed(mut self) -> Self {
         self.fsync_confirmed = true;
         self
     }
-    /// The number of copies of each stream that are declared: as set, or as the profile wants.
+    /// Returns the number of replicas of each stream: the configured value, or the profile's.
     pub fn copies(&self) -> usize {
         self.replicas.unwrap_or_else(|| self.profile.replicas())
     }

@@ -24,11 +24,11 @@ const GENERATION: &str = "<generation>";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Layout {
-    /// The subjects at which its messages arrive.
+    /// The subjects on which the service receives messages.
     pub subjects: Vec<SubjectLayout>,
-    /// The streams of its namespace, which all its services share.
+    /// The streams of the namespace, which all its services share.
     pub streams: Vec<StreamLayout>,
-    /// The consumers by which it reads streams.
+    /// The service's consumers.
     pub consumers: Vec<ConsumerLayout>,
 }
 
@@ -40,7 +40,7 @@ pub struct SubjectLayout {
     pub subject: String,
     /// The message's wire name.
     pub message: String,
-    /// The queue group that answers requests. None where it is stored.
+    /// The queue group that serves requests. None for a stored message.
     pub queue_group: Option<String>,
     /// The stream it is stored in. None for a request.
     pub stream: Option<String>,
@@ -54,11 +54,11 @@ pub struct StreamLayout {
     pub name: String,
     /// The subjects that the stream stores.
     pub subjects: Vec<String>,
-    /// The number of copies that are declared.
+    /// The number of replicas.
     pub copies: usize,
-    /// The time for which a message is kept, in seconds. None when it has no limit.
+    /// The retention time in seconds. None if it is unlimited.
     pub age_seconds_max: Option<u64>,
-    /// The size of the stream in bytes. None when it has no limit.
+    /// The maximum size in bytes. None if it is unlimited.
     pub bytes_max: Option<u64>,
 }
 
@@ -66,19 +66,20 @@ pub struct StreamLayout {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct ConsumerLayout {
-    /// The name of the consumer, with `<node>` for the node's id, and `<range>=<generation>` for each part of a group's
-    /// partitions. The consumers of a command are created when it is first enqueued or replayed.
+    /// The consumer's name. `<node>` is a placeholder for the node ID, and `<range>=<generation>` for each
+    /// range of a group's partitions. A command's consumers are created when it is first enqueued or
+    /// replayed.
     pub name: String,
     /// The stream it reads.
     pub stream: String,
-    /// The subjects it wants.
+    /// The consumer's filter subjects.
     pub subjects: Vec<String>,
 }
 
-/// The layout of a service of this description in a NATS server.
+/// Returns the subjects, streams and consumers that the described service uses.
 ///
 /// # Errors
-/// When the namespace, the service, a group or a wire name cannot be used with NATS.
+/// Returns an error if the namespace, the service, a group or a wire name is not valid in NATS.
 pub fn layout(description: &Description, config: &Config) -> Result<Layout, Error> {
     let names = NodeSubjects::of_service(&description.namespace, &description.service)?;
     let names = NodeSubjects { node: NODE.to_owned(), ..names };
@@ -96,10 +97,10 @@ pub fn layout(description: &Description, config: &Config) -> Result<Layout, Erro
     Ok(layout)
 }
 
-/// The subject of a message in a namespace. For an event, `*` stands for the partition of its key.
+/// Returns the subject of a message in a namespace. For an event, `*` stands for the partition of its key.
 ///
 /// # Errors
-/// When the namespace or the wire name cannot be used with NATS.
+/// Returns an error if the namespace or the wire name is not valid in NATS.
 pub fn subject(namespace: &str, kind: MessageKind, name: &str) -> Result<String, Error> {
     let names = NodeSubjects::of_namespace(namespace)?;
     let subject = match kind {

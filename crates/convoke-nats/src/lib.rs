@@ -1,48 +1,78 @@
-//! Convoke on NATS: requests over core NATS; events, enqueued commands and dead letters over JetStream.
+//! The NATS transport for Convoke. Requests use core NATS. Events, enqueued commands and dead letters use
+//! JetStream.
+//!
+//! Enable the `nats` feature of `convoke` and use this crate as `convoke::nats`. It requires `nats-server`
+//! 2.12.3 or later.
 //!
 //! ```no_run
 //! # async fn start() -> Result<(), convoke_nats::Error> {
 //! let transport = convoke_nats::Transport::connect("nats://127.0.0.1:4222").await?;
-//! # drop(transport); Ok(())
+//! let app = convoke_core::App::new("orders").stores(transport.stores()).transport(transport);
+//! # Ok(())
 //! # }
 //! ```
 //!
-//! A [`Transport`] is there before its server: it connects in the background and tells its health. What it needs
-//! in the server it declares itself, and refuses to start when what is there differs.
+//! - [`Transport`] delivers messages, and [`Config`] holds its settings.
+//! - [`Stores`] keeps idempotency records and checkpoints in key-value buckets.
+//! - [`Lease`] elects a leader without a Raft cluster.
+//! - [`NamespaceClient`] calls a service from a program that is not a node.
+//! - [`permissions()`] generates the NATS permissions that a service needs.
 //!
-//! | NATS | what for |
+//! You can create a transport while the server is down. It connects in the background and reports its state
+//! in the node's health. It creates the streams, consumers and buckets that it needs. If an existing stream
+//! or bucket has different settings, the node fails at startup.
+//!
+//! # Subjects
+//!
+//! | Subject | Stream | Purpose |
+//! |---|---|---|
+//! | `<ns>.cmd.<name>`, `<ns>.qry.<name>` | | Requests. The queue group is the service's name. |
+//! | `<ns>.evt.<partition>.<name>` | `<NS>_EVENTS` | Events |
+//! | `<ns>.job.<partition>.<name>` | `<NS>_JOBS` | Enqueued commands |
+//! | `<ns>.sched.<id>` | `<NS>_SCHEDULE` | Delayed commands that are not due yet |
+//! | `<ns>.due.<partition>.<name>` | `<NS>_SCHEDULE` | Delayed commands that are due |
+//! | `<ns>.dead.<service>.<name>` | `<NS>_DEAD` | Dead letters |
+//! | `<ns>.dead.part-<id>` | `<NS>_DEAD` | Parts of a payload that does not fit `max_payload` with a dead letter's headers |
+//! | `<ns>.replay.<service>.<whom>.<name>` | `<NS>_REPLAY` | Replayed dead letters |
+//! | `<ns>.park.head.<service>.<whom>.<key>.<handler>` | `<NS>_PARKED` | The dead letter that blocks a key |
+//! | `<ns>.park.wait.<service>.<whom>.<key>` | `<NS>_PARKED` | The messages parked behind it |
+//! | `$JS.EVENT.ADVISORY.CONSUMER..` | `<NS>_MAX_DELIVER` | The server's advisories for messages that reached the delivery limit |
+//! | `<ns>.node.<node>.ping` | | A liveness check for one node |
+//! | `$SRV.*`, `$SRV.*.<service>`, `$SRV.*.<service>.<node>` | | NATS service discovery. Every node replies. |
+//! | `<ns>.ask.<service>`, `<ns>.ask._` | | Requests for reports and message history, to all nodes of a service or namespace |
+//! | `<ns>.members.<service>` | | Heartbeats of the nodes that own a group's partitions |
+//! | `<ns>.members.__jobs` | | Announcements of the commands that nodes enqueue and handle |
+//! | `<ns>.nodes.<node>`, `<ns>.nodes.<service>__leader`, `<ns>.nodes.partitions.<service>.<group>` | | Changes to `<NS>_NODES`, republished by the server |
+//!
+//! # Buckets
+//!
+//! | Bucket | Contents |
 //! |---|---|
-//! | `<ns>.cmd.<name>`, `<ns>.qry.<name>` | requests; the queue group is the service |
-//! | `<ns>.evt.<partition>.<name>` in stream `<NS>_EVENTS` | events |
-//! | `<ns>.job.<partition>.<name>` in stream `<NS>_JOBS` | enqueued commands |
-//! | `<ns>.sched.<id>` in stream `<NS>_SCHEDULE` | enqueued commands that wait for their time |
-//! | `<ns>.due.<partition>.<name>` in stream `<NS>_SCHEDULE` | those whose time has come |
-//! | `<ns>.dead.<service>.<name>` in stream `<NS>_DEAD` | dead letters |
-//! | `<ns>.dead.part-<id>` in stream `<NS>_DEAD` | parts of a payload that does not fit `max_payload` with a dead letter's headers |
-//! | `<ns>.replay.<service>.<whom>.<name>` in stream `<NS>_REPLAY` | dead letters on their way back |
-//! | `<ns>.park.head.<service>.<whom>.<key>.<handler>` in stream `<NS>_PARKED` | which dead letter holds a key |
-//! | `<ns>.park.wait.<service>.<whom>.<key>` in stream `<NS>_PARKED` | what is parked behind it |
-//! | the server's `$JS.EVENT.ADVISORY.CONSUMER..` in stream `<NS>_MAX_DELIVER` | messages that ended each node that took them |
-//! | buckets `<NS>_CLAIMS`, `<NS>_INBOX`, `<NS>_AWAITED` | who runs what and how it ended, how far each node is, and who waits for which event: [`Stores`] |
-//! | `<ns>.node.<node>.ping` | answered by a node that is alive |
-//! | `$SRV.*`, `$SRV.*.<service>`, `$SRV.*.<service>.<node>` | discovery requests of NATS' own tools; each node answers |
-//! | `<ns>.ask.<service>`, `<ns>.ask._` | questions to all nodes of a service, or of the namespace: who is there, how fast, what became of a message |
-//! | `<ns>.members.<service>` | nodes that read partitions of a group say that they are there |
-//! | bucket `<NS>_NODES` | which run of a node has its id; an older one stops; whose each partition of a group is; who leads a service: [`Lease`] |
-//! | `<ns>.nodes.<node>`, `<ns>.nodes.<service>__leader`, `<ns>.nodes.partitions.<service>.<group>` | the server tells what it stored in that bucket |
-//! | `<ns>.members.__jobs` | nodes announce which commands they enqueue and handle |
-//! | consumer `any-service__command__<name>` of `<NS>_JOBS` and `<NS>_SCHEDULE` | each enqueued command for one node that handles it; `~` replaces the dots of the name |
-//! | consumer `any-service__command__<name>=<service>` of `<NS>_REPLAY` | each command that this service dead-lettered, for one node that handles it |
-//! | consumer `<service>__<node>` | all events for one node, from its first start on |
-//! | consumer `<service>__group__<group>` | each event without a key for one node of the group, from the first one on |
-//! | consumer `<service>__node__<node>`, `__group__<group>` of `<NS>_REPLAY` | each dead letter for whom gave it up |
-//! | consumer `<service>__group__<group>=<range>=<generation>` | four partitions of keyed events, for the node that has them |
-//! | consumer `<service>__<node>__view__<run>` | all events for one run of a node, from the first event on |
+//! | `<NS>_CLAIMS` | Claims and outcomes |
+//! | `<NS>_INBOX` | Checkpoints, workflow steps and schedules |
+//! | `<NS>_AWAITED` | Awaited events and the workflows that wait for them |
+//! | `<NS>_NODES` | The process that owns each node ID, the owners of each group's partitions, and each service's [`Lease`]. A process that loses its node ID stops. |
 //!
-//! What is in a message besides its content: an id and a deadline in the reply subject of a plain request, the id and
-//! the node in the `Nats-Msg-Id` of an event that nothing caused, else the header `Convoke`; `traceparent`; headers
-//! of the sender as `x-<name>`; `content-type` when it is not MessagePack. A client that knows none of it can send
-//! requests, get replies and publish events.
+//! # Consumers
+//!
+//! | Consumer | Stream | Delivers |
+//! |---|---|---|
+//! | `<service>__<node>` | `<NS>_EVENTS` | All events to one node, starting from its first start |
+//! | `<service>__group__<group>` | `<NS>_EVENTS` | Each unkeyed event to one node of the group, starting from the oldest |
+//! | `<service>__group__<group>=<range>=<generation>` | `<NS>_EVENTS` | Four partitions of keyed events to the node that owns them |
+//! | `<service>__<node>__view__<run>` | `<NS>_EVENTS` | All events to one process's views, starting from the oldest |
+//! | `any-service__command__<name>` | `<NS>_JOBS`, `<NS>_SCHEDULE` | Each enqueued command to one node that handles it. `~` replaces the dots in the name. |
+//! | `any-service__command__<name>=<service>` | `<NS>_REPLAY` | Each replayed command that this service dead-lettered, to one node that handles it |
+//! | `<service>__node__<node>`, `<service>__group__<group>` | `<NS>_REPLAY` | Each replayed event to the subscription that failed |
+//!
+//! # Message metadata
+//! - A simple request carries its ID and deadline in its reply subject.
+//! - An event without a cause carries its ID and source node in `Nats-Msg-Id`.
+//! - Any other message carries its envelope in the `Convoke` header.
+//! - Trace context uses `traceparent`, and custom headers use `x-<name>`.
+//! - `content-type` is set if the payload is not MessagePack.
+//!
+//! All of this is optional. A plain NATS client can send requests, receive replies and publish events.
 mod api;
 mod backlog;
 mod check;
@@ -88,7 +118,7 @@ mod transport;
 mod wire;
 mod work_in_flight;
 
-/// The client underneath, for what [`Transport::jetstream`] gives.
+/// The underlying client, for use with [`Transport::jetstream`].
 pub use async_nats;
 pub use check::check;
 pub use client::{EventSubscription, NamespaceClient, PublishedEvent};

@@ -49,9 +49,10 @@ const START_WAIT: Duration = Duration::from_secs(3);
 /// The time for which what was cut off, and what was said last, may take beyond the deadline of leaving.
 const CUT_WAIT: Duration = Duration::from_millis(100);
 
-/// Carries messages over core NATS and JetStream.
+/// A transport that delivers messages over core NATS and JetStream.
 ///
-/// It connects in the background for as long as it is kept; [`health`](convoke_core::backend::transport::Transport::health) tells.
+/// It connects and reconnects in the background until it is dropped.
+/// [`health`](convoke_core::backend::transport::Transport::health) reports the connection's state.
 #[derive(Debug)]
 pub struct Transport {
     config: Config,
@@ -82,20 +83,20 @@ struct TransportTasks {
 }
 
 impl Transport {
-    /// Connects with the defaults to one server, or to several with commas between them.
+    /// Connects with the default configuration to one server URL, or several separated by commas.
     ///
-    /// Returns while the server is still unreachable.
+    /// This succeeds even if the server is unreachable, and keeps connecting in the background.
     ///
     /// # Errors
-    /// When an address is malformed.
+    /// Returns an error if a URL is malformed.
     pub async fn connect(url: impl AsRef<str>) -> Result<Self, Error> {
         Self::connect_with(Config::new(url)).await
     }
 
-    /// Connects as configured. Returns while the server is still unreachable.
+    /// Connects with this configuration. This succeeds even if the server is unreachable.
     ///
     /// # Errors
-    /// When the configuration cannot work: a malformed address, a file that cannot be read.
+    /// Returns an error if the configuration is invalid, for example a malformed URL or an unreadable file.
     pub async fn connect_with(config: Config) -> Result<Self, Error> {
         Self::connected(config).await
     }
@@ -121,58 +122,57 @@ impl Transport {
         })
     }
 
-    /// Requests and publications that wait for an answer now.
+    /// Returns the number of requests and publishes that are waiting for a response.
     pub fn calls_waiting(&self) -> usize {
         self.server.requests.waiting()
     }
 
-    /// The number of incidents that were borne, since the transport was made. For a metrics exporter.
+    /// Returns the incident counts since the transport was created, for a metrics exporter.
     pub fn counters(&self) -> Counters {
         self.server.link.troubles().counters()
     }
 
-    /// JetStream over the same connection, for the application's own buckets and streams.
+    /// Returns a JetStream context on the same connection, for your own buckets and streams.
     ///
-    /// Put a deadline around each call: while the server is away they wait.
+    /// Put a timeout around each call, because calls wait while the server is unavailable.
     pub fn jetstream(&self) -> async_nats::jetstream::Context {
         self.server.link.jetstream().clone()
     }
 
-    /// The dead letters of a namespace, as its nodes keep them. Needs no node: the transport may be one that was not
-    /// opened.
+    /// Returns a handle to a namespace's dead letters. It works without starting a node.
     ///
     /// # Errors
-    /// When the namespace cannot be one.
+    /// Returns an error if the namespace is invalid.
     pub fn dead_letters_of(&self, namespace: &str) -> Result<DeadLetters, Error> {
         DeadLetters::new(namespace, self.server.clone())
     }
 
-    /// A client of the nodes of a namespace, for a program that is none of them. The transport may be one that was not
-    /// opened.
+    /// Returns a client that calls a namespace's nodes. It works without starting a node.
     ///
     /// # Errors
-    /// When the namespace cannot be one.
+    /// Returns an error if the namespace is invalid.
     pub fn client_of(&self, namespace: &str) -> Result<NamespaceClient, Error> {
         NamespaceClient::new(namespace, self.server.clone())
     }
 
-    /// Waits until a server is there: for programs that have nothing to do without one.
+    /// Waits until a server is connected. Use it in programs that cannot do anything without one.
     ///
     /// # Errors
-    /// When there is none within this time, or it refuses the credentials.
+    /// Returns an error if the time runs out or the server rejects the credentials.
     pub async fn reach(&self, within: Duration) -> Result<(), Error> {
         crate::check::reach(&self.server.link, &self.config, within).await
     }
 
-    /// The stores of a node over the same connection, with the defaults. They end when the transport closes.
+    /// Returns stores with the default configuration on the same connection. They stop working when the
+    /// transport closes.
     pub fn stores(&self) -> Stores {
         self.stores_with(StoresConfig::default()).expect("the defaults were checked by a test")
     }
 
-    /// Makes stores with this configuration.
+    /// Like [`stores`](Self::stores), with a custom configuration.
     ///
     /// # Errors
-    /// When the configuration cannot work.
+    /// Returns an error if the configuration is invalid.
     pub fn stores_with(&self, stores: StoresConfig) -> Result<Stores, Error> {
         Stores::on(&self.server.link, &self.server.requests, self.config.copies(), stores)
     }

@@ -1,4 +1,4 @@
-//! Dead letters: kept with everything, listed, replayed to whom gave them up, dropped.
+//! Tests of storing, listing, replaying and dropping dead letters.
 
 use std::sync::{
     Arc, Mutex,

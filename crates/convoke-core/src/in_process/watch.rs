@@ -9,7 +9,7 @@ use std::{
 use super::{bus::BusHub, dead_letters::DeadLetterAdmin};
 use crate::{DeadLetter, DeadLetters, Limits, Message, Payload, payload::take};
 
-/// A view of an in-process bus: recorded messages, accounting, and faults on request. For tests.
+/// A test handle to an in-process bus. It records messages, tracks in-flight work and injects faults.
 #[derive(Clone)]
 pub struct Bus {
     bus: Arc<BusHub>,
@@ -20,19 +20,20 @@ impl Bus {
         Self { bus }
     }
 
-    /// From now on everything is encoded and decoded, also between nodes of this process, so that what works
-    /// here works on the wire.
+    /// Encodes and decodes all later messages, even within the process, so that tests find serialization
+    /// errors.
     pub fn encode_always(&self) {
         self.bus.set_encodes(true);
     }
 
-    /// Faults the bus makes from now on.
+    /// Returns the bus's fault injection settings.
     pub fn faults(&self) -> &Faults {
         &self.bus.faults
     }
 
-    /// Returns when every request is answered and every event is settled by every consumer that wants it.
-    /// It counts; it does not wait a while.
+    /// Waits until every request has a response and every subscriber has settled every event.
+    ///
+    /// It tracks in-flight messages instead of sleeping.
     pub async fn settled(&self) {
         loop {
             self.bus.pending.rest().await;
@@ -44,19 +45,21 @@ impl Bus {
         }
     }
 
-    /// Returns `true` if commands are stored for a later time.
+    /// Returns `true` if any delayed commands are waiting.
     pub fn has_scheduled(&self) -> bool {
         self.bus.has_scheduled()
     }
 
-    /// The published events of type `E` that the bus still keeps, oldest first.
+    /// Returns the published events of type `E` that the bus still retains, oldest first.
     pub fn published<E: Message>(&self) -> Vec<E> {
         let events = self.bus.events.all().into_iter().filter(|event| event.name == E::NAME);
         events.filter_map(|event| value(event.payload)).collect()
     }
 
-    /// The commands of type `C` that went over the bus, oldest first; the newest 10,000 of all commands and
-    /// queries are kept. Only recorded while [`encode_always`](Self::encode_always) is on.
+    /// Returns the commands of type `C` that were sent over the bus, oldest first.
+    ///
+    /// The bus retains the newest 10,000 commands and queries. It records them only after
+    /// [`encode_always`](Self::encode_always) has been called.
     pub fn sent<C: Message>(&self) -> Vec<C> {
         let sent = self.bus.requests().into_iter().filter(|(name, _)| *name == C::NAME);
         sent.filter_map(|(_, payload)| value(payload)).collect()
@@ -68,12 +71,12 @@ impl Bus {
         jobs.filter_map(|job| value(job.payload)).collect()
     }
 
-    /// The dead letters where they lie, to replay and to drop.
+    /// Returns a handle for replaying and dropping dead letters.
     pub fn letters(&self) -> Arc<dyn DeadLetters> {
         Arc::new(DeadLetterAdmin(self.bus.clone()))
     }
 
-    /// The messages that no handler could handle.
+    /// Returns the dead-lettered messages.
     pub fn dead_letters(&self) -> Vec<DeadLetter> {
         self.bus.letters.all()
     }
@@ -93,7 +96,7 @@ impl fmt::Debug for Bus {
     }
 }
 
-/// Faults that a bus makes on request.
+/// The fault injection settings of a bus.
 #[derive(Debug, Default)]
 pub struct Faults {
     twice: AtomicBool,
@@ -101,13 +104,12 @@ pub struct Faults {
 }
 
 impl Faults {
-    /// From now on every event is delivered twice at once to each consumer.
+    /// Delivers every later event twice, concurrently, to each consumer.
     pub fn deliver_twice(&self, on: bool) {
         self.twice.store(on, Ordering::Relaxed);
     }
 
-    /// From now on every event is delivered once more after it was settled, as by a broker that did not get the
-    /// acknowledgement.
+    /// Delivers every later event again after it is settled, as a broker does if an acknowledgement is lost.
     pub fn redeliver(&self, on: bool) {
         self.again.store(on, Ordering::Relaxed);
     }
