@@ -8,15 +8,15 @@ use serde_json::{Map, Value, json};
 use crate::CommandFailure;
 
 /// Tells the reader of the document how to talk to the service. It is Markdown, as AsyncAPI wants it.
-const HOW_TO: &str = "\
-Commands and queries are requests of NATS: publish the payload to the channel's address with a reply subject in `_INBOX`, as the \
-`request` function of each NATS client does. With the header `content-type: application/json` the payload is JSON, and so is the \
-answer, as the schemas say; without it both are MessagePack with field names.\n\n\
-The header `Convoke-Status` of an answer says what it is: a reply when it is absent or `replayed`, a refusal by the service when \
-it is `rejected` or `rejected-replayed`, and `failed` when the request was not carried out or broke down. `replayed` is the answer \
-to an earlier request with the same idempotency key.\n\n\
-To hear an event, subscribe to its address with `*` in the place of `{partition}`. Events of one key have one partition and come in \
-order. An event may come again, then with the same `Nats-Msg-Id`.";
+const HOW_TO: &str = "Commands and queries are NATS requests. Publish the payload to the channel's address with a reply subject \
+ in `_INBOX`, as the `request` function of any NATS client does. With the header `content-type: \
+ application/json`, the payload and the reply are JSON and follow the schemas. Without it, both are \
+ MessagePack with field names.\n\nThe `Convoke-Status` header of a reply gives the outcome. It is absent \
+ or `replayed` on success, `rejected` or `rejected-replayed` if the service rejected the request, and \
+ `failed` if the request was not executed or its handler failed. `replayed` marks the stored reply to an \
+ earlier request with the same idempotency key.\n\nTo receive an event, subscribe to its address with `*` \
+ in place of `{partition}`. Events with the same key share a partition and arrive in order. An event may \
+ be redelivered, with the same `Nats-Msg-Id`.";
 
 /// The AsyncAPI document of a service. Each message has a channel: the service receives what it handles, and sends events.
 ///
@@ -76,7 +76,7 @@ fn channel(name: &str, subject: &str) -> Value {
     });
     if subject.contains(".*.") {
         let partition =
-            "Two digits that follow from the event's key. Subscribe with `*`, which stands for all.";
+            "Two digits derived from the event's key. Subscribe with `*` to receive all partitions.";
         channel["parameters"] = json!({ "partition": { "description": partition } });
     }
     channel
@@ -87,8 +87,7 @@ fn message(name: &str, contract: &MessageContract, handler: Option<&Described>) 
     let content_type = contract.content_type.as_deref().unwrap_or("application/json");
     headers.insert("content-type".to_owned(), json!({ "type": "string", "const": content_type }));
     if contract.kind == MessageKind::Event {
-        let id =
-            "The event's id, and what its sender adds to it. It stays the same when the event is sent again.";
+        let id = "The event's ID, plus a suffix from its publisher. It stays the same if the event is published again.";
         headers.insert("Nats-Msg-Id".to_owned(), json!({ "type": "string", "description": id }));
     }
     if handler.is_some_and(|handler| handler.idempotent) {
@@ -137,18 +136,18 @@ fn failed() -> Value {
     let text = |description: &str| json!({ "type": "string", "description": description });
     let violation = json!({
         "type": "object",
-        "properties": { "field": text("The path of the field."), "message": text("What is wrong.") },
+        "properties": { "field": text("The path of the field."), "message": text("The validation error.") },
     });
     let violations = json!({ "type": "array", "items": violation });
     json!({
         "name": "failed",
         "headers": status(&["failed"]),
         "payload": { "type": "object", "required": ["code"], "properties": {
-            "code": text("A word to branch on, such as `invalid`, `undecodable`, `overloaded`, `timed-out` or `faulted`."),
-            "detail": text("The text for a person."),
+            "code": text("A machine-readable code, such as `invalid`, `undecodable`, `overloaded`, `timed-out` or `faulted`."),
+            "detail": text("A human-readable description."),
             "violations": {
                 "type": "object",
-                "description": "The rules that an `invalid` message breaks.",
+                "description": "The validation errors of an `invalid` message.",
                 "properties": { "violations": violations },
             },
         } },

@@ -20,9 +20,9 @@ pub use messages::{MessageFlags, TIMEOUT_MAX, TailFlags};
 
 use crate::{CommandFailure, database::DatabaseFlag};
 
-/// Asks a running Convoke system, looks at it, and repairs it.
+/// Inspects and repairs a running Convoke system, and sends messages to it.
 ///
-/// Ends with 0 when all is well, 1 when it found something or failed, 2 when it was called wrongly.
+/// Exits with status 0 on success, 1 if it failed or found a problem, and 2 on a usage error.
 #[derive(Debug, Parser)]
 #[command(name = "convoke", version, propagate_version = true, max_term_width = 100)]
 pub struct Cli {
@@ -37,16 +37,16 @@ pub struct Cli {
 /// What to do.
 #[derive(Debug, Subcommand)]
 pub enum Run {
-    /// Compares NATS, Redis and the service's database with what nodes need. Changes nothing.
+    /// Checks that NATS, Redis and the service's database meet the nodes' requirements. Changes nothing.
     ///
-    /// Nodes make the same check at their start: an error ends it, a warning is one line in the log.
+    /// Nodes run the same check at startup. They fail to start on an error, and log each warning.
     Doctor(DoctorFlags),
-    /// Tells what a service handles, and its subjects, streams and consumers. Needs no server.
+    /// Lists a service's handlers, subjects, streams and consumers. Needs no server.
     ///
-    /// The service's own program says what it handles: `orders describe --output json | convoke describe`, or
+    /// The description comes from the service's program: `orders describe --output json | convoke describe`, or
     /// `convoke describe --run orders`.
     Describe(DescribeFlags),
-    /// The contracts of a service: the messages that others exchange with it. Needs no server.
+    /// Checks a service's message contracts for breaking changes. Needs no server.
     Contracts {
         /// What to do with them.
         #[command(subcommand)]
@@ -57,43 +57,44 @@ pub enum Run {
         /// What is sent.
         #[command(flatten)]
         message: MessageFlags,
-        /// The idempotency key: an idempotent command runs once for each.
+        /// The idempotency key. An idempotent command runs once per key.
         #[arg(long)]
         key: Option<String>,
     },
-    /// Asks a running system, and prints the reply as JSON.
+    /// Sends a query to a running system, and prints the reply as JSON.
     Query(MessageFlags),
-    /// Publishes an event for everybody who handles it, and prints its id.
+    /// Publishes an event, and prints its ID.
     Publish {
         /// What is published.
         #[command(flatten)]
         message: MessageFlags,
-        /// Events of one key are handled in order.
+        /// The ordering key. Events with the same key are handled in order.
         #[arg(long)]
         key: Option<String>,
     },
     /// Shows events as they are published, until Ctrl-C.
     ///
-    /// With `--output json`, each is one line of JSON.
+    /// With `--output json`, each event is one line of JSON.
     Tail(TailFlags),
-    /// Tells which nodes are there, since when, what they handle, and how fast. Takes two seconds.
+    /// Lists the running nodes with their uptime, handlers and throughput. Takes two seconds.
     Nodes {
         /// Shows this service only.
         #[arg(long, value_name = "NAME")]
         service: Option<String>,
     },
-    /// Shows nodes and handlers as `nodes` does, each second until Ctrl-C. With `--output json`, each look is one line.
+    /// Like `nodes`, but refreshes every second until Ctrl-C. With `--output json`, each refresh is one line.
     Top {
         /// Shows this service only.
         #[arg(long, value_name = "NAME")]
         service: Option<String>,
     },
-    /// Tells what became of a message: which handlers ran for it, and for all that followed from it.
+    /// Shows a message's history: the handlers that ran for it and for every message that it caused.
+    #[command(visible_alias = "history")]
     Way {
-        /// The id of the message, as log lines have it, or of one that followed from it.
+        /// The ID of the message, as shown in the logs, or of any message that it caused.
         id: Uuid,
     },
-    /// Dead letters: messages that no handler could handle.
+    /// Lists, shows, replays and drops dead letters.
     Dead {
         /// What to do with them.
         #[command(subcommand)]
@@ -105,13 +106,13 @@ pub enum Run {
         #[command(subcommand)]
         command: GroupCommand,
     },
-    /// Convoke's tables in a service's own database.
+    /// Prints the schema of Convoke's tables in a service's database.
     Sql {
         /// What to do with them.
         #[command(subcommand)]
         command: SqlCommand,
     },
-    /// Outboxes in Redis or in a service's own database: messages on their way to the broker.
+    /// Inspects a service's outbox in Redis or SQL, and retries quarantined messages.
     Outbox {
         /// What to do with them.
         #[command(subcommand)]
@@ -122,9 +123,9 @@ pub enum Run {
 /// What to do with Convoke's tables.
 #[derive(Debug, Subcommand)]
 pub enum SqlCommand {
-    /// Prints the statements that make them, for migrations of your own. Needs no server.
+    /// Prints the statements that create the tables, for use in your migrations. Needs no server.
     Schema {
-        /// Whose SQL.
+        /// The SQL dialect.
         #[arg(long, value_enum)]
         database: SqlDialect,
     },
@@ -153,16 +154,16 @@ impl SqlDialect {
 /// What to do with the outbox of a service.
 #[derive(Debug, Subcommand)]
 pub enum OutboxCommand {
-    /// Counts them, and lists those that were put aside because the broker will never take them as they are.
+    /// Counts the outbox's messages, and lists those that were quarantined because the broker rejected them permanently.
     List(OutboxList),
-    /// Lets messages that were put aside wait for the broker again, behind those that wait already.
+    /// Requeues quarantined messages behind those that are already waiting.
     Retry(OutboxRetry),
 }
 
 /// Whose outbox, and where it is.
 #[derive(Debug, Clone, Default, Args)]
 pub struct OutboxFlags {
-    /// The service whose outbox it is.
+    /// The service that owns the outbox.
     #[arg(long, value_name = "NAME")]
     pub service: String,
     /// Where it is, if not in Redis.
@@ -176,32 +177,32 @@ pub struct OutboxList {
     /// Whose outbox.
     #[command(flatten)]
     pub of: OutboxFlags,
-    /// Those that wait for the broker, instead of those that were put aside.
+    /// Lists waiting messages instead of quarantined ones.
     #[arg(long)]
     pub waiting: bool,
-    /// At most so many, up to 1000.
+    /// The maximum number to list, up to 1000.
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = dead::limit)]
     pub limit: usize,
-    /// Behind this place, as the page before said.
-    #[arg(long, value_name = "PLACE")]
+    /// Starts after this position, as shown at the end of the previous page.
+    #[arg(long, value_name = "POSITION")]
     pub after: Option<String>,
 }
 
 /// Which messages are to be tried again.
 #[derive(Debug, Clone, Default, Args)]
 pub struct OutboxRetry {
-    /// Their places, as `list` tells them. Without one, all that were put aside, and then `--yes`.
+    /// The messages' positions, as shown by `list`. Default: all quarantined messages, which requires `--yes`.
     pub places: Vec<String>,
     /// Whose outbox.
     #[command(flatten)]
     pub of: OutboxFlags,
-    /// Counts them, and does nothing.
+    /// Counts the messages without changing anything.
     #[arg(long)]
     pub dry_run: bool,
-    /// At most so many in a second.
+    /// The maximum number of messages per second.
     #[arg(long, value_name = "N")]
     pub rate: Option<NonZeroU32>,
-    /// Really all that were put aside.
+    /// Confirms that you mean all quarantined messages.
     #[arg(long)]
     pub yes: bool,
 }
@@ -214,7 +215,7 @@ impl OutboxRetry {
             return Ok(());
         }
         Err(CommandFailure::usage(
-            "this would be all messages that were put aside: give places, or say --yes; --dry-run counts them",
+            "this would retry all quarantined messages: list their positions, or confirm with --yes; --dry-run counts them",
         ))
     }
 }
@@ -233,19 +234,19 @@ impl Run {
 /// Where NATS and Redis are, and how results look.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Global {
-    /// A TOML file with `namespace`, `profile` and the tables `nats`, `stores` and `redis` as the nodes have them.
+    /// A TOML file with the nodes' `namespace`, `profile`, and `nats`, `stores` and `redis` tables.
     #[arg(long, global = true, value_name = "FILE", env = "CONVOKE_CONFIG")]
     pub config: Option<PathBuf>,
-    /// The NATS servers, with commas between them. [default: nats://127.0.0.1:4222]
+    /// A comma-separated list of NATS servers. [default: nats://127.0.0.1:4222]
     #[arg(long, global = true, value_name = "URL", env = "NATS_URL", hide_env_values = true)]
     pub nats: Option<String>,
     /// A credentials file for NATS: a JWT and its seed.
     #[arg(long, global = true, value_name = "FILE", env = "CONVOKE_NATS_CREDS")]
     pub nats_creds: Option<PathBuf>,
-    /// The user at NATS.
+    /// The NATS user.
     #[arg(long, global = true, value_name = "NAME", env = "CONVOKE_NATS_USER")]
     pub nats_user: Option<String>,
-    /// The user's password; better given by its environment variable.
+    /// The NATS password. Prefer the environment variable.
     #[arg(
         long,
         global = true,
@@ -254,43 +255,43 @@ pub struct Global {
         hide_env_values = true
     )]
     pub nats_password: Option<String>,
-    /// Where the user may read answers, such as `_INBOX.convoke.orders`. [default: _INBOX]
+    /// The subject prefix on which the user may receive replies, such as `_INBOX.convoke.orders`. [default: _INBOX]
     #[arg(long, global = true, value_name = "SUBJECT", env = "CONVOKE_NATS_INBOX_PREFIX")]
     pub nats_inbox_prefix: Option<String>,
-    /// Trusts NATS servers with certificates of this authority (PEM), and refuses those without TLS.
+    /// The CA certificate (PEM) for NATS. Servers without TLS are rejected.
     #[arg(long, global = true, value_name = "FILE", env = "CONVOKE_NATS_CA")]
     pub nats_ca: Option<PathBuf>,
-    /// Redis, where the nodes use it.
+    /// The Redis URL, if the nodes use Redis.
     #[arg(long, global = true, value_name = "URL", env = "REDIS_URL", hide_env_values = true)]
     pub redis: Option<String>,
-    /// Trusts a Redis server with a certificate of this authority (PEM).
+    /// The CA certificate (PEM) for Redis.
     #[arg(long, global = true, value_name = "FILE", env = "CONVOKE_REDIS_CA")]
     pub redis_ca: Option<PathBuf>,
     /// Environment or tenant. [default: convoke]
     #[arg(long, global = true, value_name = "NAME", env = "CONVOKE_NAMESPACE")]
     pub namespace: Option<String>,
-    /// What the servers must survive. [default: fast]
+    /// The durability profile that the servers must meet. [default: fast]
     #[arg(long, global = true, value_name = "fast|ha|strict", env = "CONVOKE_PROFILE")]
     pub profile: Option<Profile>,
-    /// How results look.
+    /// The output format.
     #[arg(long, global = true, value_enum, default_value_t, env = "CONVOKE_OUTPUT")]
     pub output: Output,
 }
 
-/// How results look.
+/// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub enum Output {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// For programs: one JSON value.
+    /// One JSON value.
     Json,
 }
 
 /// What the check takes for given.
 #[derive(Debug, Clone, Default, Args)]
 pub struct DoctorFlags {
-    /// Says that every server writes to disk before it confirms, where a client cannot see it.
+    /// Declares that every server syncs to disk before it acknowledges, for servers where a client cannot check this.
     #[arg(long)]
     pub fsync_confirmed: bool,
     /// Looked at as well.

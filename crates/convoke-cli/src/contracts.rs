@@ -34,7 +34,7 @@ pub async fn check(flags: &ContractsFlags) -> Result<ContractChanges, CommandFai
     let path = &flags.contracts;
     if flags.write {
         let text = serde_json::to_string_pretty(&now).expect("it is JSON already") + "\n";
-        let failed = |error| CommandFailure::failed(format!("{} cannot be written: {error}", path.display()));
+        let failed = |error| CommandFailure::failed(format!("failed to write {}: {error}", path.display()));
         fs::write(path, text).map_err(failed)?;
         return Ok(ContractChanges::default());
     }
@@ -51,12 +51,12 @@ fn read(path: &Path) -> Result<Contracts, CommandFailure> {
     let shown = path.display();
     let bytes = describe::read_file(path).map_err(|failure| match fs::metadata(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            CommandFailure::failed(format!("there is no {shown}: write it with --write"))
+            CommandFailure::failed(format!("{shown} does not exist; create it with --write"))
         }
         _ => failure,
     })?;
     serde_json::from_slice(&bytes).map_err(|error| {
-        CommandFailure::failed(format!("{shown} keeps no contracts ({error}): write it with --write"))
+        CommandFailure::failed(format!("{shown} is not a contracts file ({error}); recreate it with --write"))
     })
 }
 
@@ -82,10 +82,10 @@ impl fmt::Display for ContractChanges {
         let new = self.new.iter().map(|name| format!("`{name}` is new"));
         let advice = match (self.breaking.is_empty(), self.outdated) {
             (true, true) => {
-                Some("no change was found that breaks others: keep the new contracts with --write".to_owned())
+                Some("no breaking changes found; save the new contracts with --write".to_owned())
             }
             (false, _) => Some(
-                "give what changed a new name, such as one that ends in .v2, or accept it with --write"
+                "give each changed message a new name, such as one that ends in .v2, or accept the changes with --write"
                     .to_owned(),
             ),
             (true, false) => None,

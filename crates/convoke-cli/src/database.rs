@@ -16,7 +16,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Where a service keeps its records, when it is neither Redis nor NATS.
 #[derive(Debug, Clone, Default, Args)]
 pub struct DatabaseFlag {
-    /// The service's own database: `postgres://..` or `sqlite:orders.db`.
+    /// The service's database: `postgres://..` or `sqlite:orders.db`.
     #[arg(long, value_name = "URL", env = "CONVOKE_DATABASE", hide_env_values = true)]
     pub database: Option<String>,
 }
@@ -26,7 +26,7 @@ fn dialect(url: &str) -> Result<SqlDialect, CommandFailure> {
     match url.split_once(':').map(|(scheme, _)| scheme) {
         Some("postgres" | "postgresql") => Ok(SqlDialect::Postgres),
         Some("sqlite") => Ok(SqlDialect::Sqlite),
-        _ => Err(CommandFailure::usage("--database is `postgres://..` or `sqlite:FILE`")),
+        _ => Err(CommandFailure::usage("--database must be `postgres://..` or `sqlite:FILE`")),
     }
 }
 

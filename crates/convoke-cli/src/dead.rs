@@ -70,7 +70,7 @@ impl DeadLetterDesk {
         let letter = self.letters.show(number, soon()).await.map_err(failed)?;
         let none = || {
             CommandFailure::failed(format!(
-                "there is no dead letter {number}: it was replayed, dropped, or is too old"
+                "there is no dead letter {number}: it was replayed or dropped, or it expired"
             ))
         };
         letter.as_ref().map(ShownLetter::with_payload).ok_or_else(none)
@@ -93,7 +93,7 @@ fn soon() -> Instant {
 fn failed(error: TransportError) -> CommandFailure {
     CommandFailure::failed(match error.kind() {
         TransportErrorKind::TimedOut => {
-            format!("NATS did not answer within {} s: look at `convoke doctor`", ANSWER_WAIT.as_secs())
+            format!("NATS did not respond within {} s; run `convoke doctor`", ANSWER_WAIT.as_secs())
         }
         _ => error.to_string(),
     })

@@ -26,9 +26,9 @@ pub enum DescriptionFormat {
     /// Handlers, subjects, streams and consumers; as a table or as JSON.
     #[default]
     Convoke,
-    /// AsyncAPI 3.1, as JSON: all that a program in another language needs.
+    /// AsyncAPI 3.1 as JSON, for clients in other languages.
     Asyncapi,
-    /// What its nodes may do at NATS: the `permissions` of their user in the configuration of `nats-server`.
+    /// The `permissions` block for the nodes' user in the `nats-server` configuration.
     NatsPermissions,
 }
 
@@ -67,13 +67,13 @@ pub async fn read(
 fn parse(json: &[u8], source: &str) -> Result<Description, CommandFailure> {
     let description: Description = serde_json::from_slice(json).map_err(|error| {
         CommandFailure::failed(format!(
-            "{source} is no description of a service ({error}): print one with `App::describe`, as `orders describe \
-             --output json` does"
+            "{source} is not a service description ({error}); print one with `App::describe`, as `orders \
+             describe --output json` does"
         ))
     })?;
     if description.format > Description::FORMAT {
         return Err(CommandFailure::failed(format!(
-            "{source} describes a service in the format {}, and this program knows {}: update it",
+            "{source} uses description format {}, but this program supports format {}; upgrade this program",
             description.format,
             Description::FORMAT
         )));
@@ -82,7 +82,7 @@ fn parse(json: &[u8], source: &str) -> Result<Description, CommandFailure> {
 }
 
 pub(crate) fn read_file(path: &Path) -> Result<Vec<u8>, CommandFailure> {
-    let refused = |error| CommandFailure::failed(format!("{} cannot be read: {error}", path.display()));
+    let refused = |error| CommandFailure::failed(format!("failed to read {}: {error}", path.display()));
     let file = std::fs::File::open(path).map_err(refused)?;
     let mut bytes = Vec::new();
     file.take(DESCRIPTION_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(refused)?;
@@ -92,7 +92,7 @@ pub(crate) fn read_file(path: &Path) -> Result<Vec<u8>, CommandFailure> {
 fn read_input() -> Result<Vec<u8>, CommandFailure> {
     let none = || {
         CommandFailure::usage(
-            "there is no description: give a file, `--run PROGRAM`, or pipe `PROGRAM describe --output json` in",
+            "no description was given: pass a file or `--run PROGRAM`, or pipe in `PROGRAM describe --output json`",
         )
     };
     if std::io::stdin().is_terminal() {
@@ -100,7 +100,7 @@ fn read_input() -> Result<Vec<u8>, CommandFailure> {
     }
     let mut bytes = Vec::new();
     let read = std::io::stdin().lock().take(DESCRIPTION_BYTES_MAX + 1).read_to_end(&mut bytes);
-    read.map_err(|error| CommandFailure::failed(format!("the standard input cannot be read: {error}")))?;
+    read.map_err(|error| CommandFailure::failed(format!("failed to read standard input: {error}")))?;
     if bytes.is_empty() {
         return Err(none());
     }
@@ -113,7 +113,7 @@ fn bounded(bytes: Vec<u8>, source: &str) -> Result<Vec<u8>, CommandFailure> {
         return Ok(bytes);
     }
     Err(CommandFailure::failed(format!(
-        "{source} has more than {DESCRIPTION_BYTES_MAX} bytes: this is no description"
+        "{source} is too large for a description: it has more than {DESCRIPTION_BYTES_MAX} bytes"
     )))
 }
 
@@ -125,7 +125,8 @@ async fn ask(program: &str, arguments: &[String]) -> Result<Vec<u8>, CommandFail
     } else {
         command.args(arguments);
     }
-    let failed = |why: String| CommandFailure::failed(format!("{program} does not describe itself: {why}"));
+    let failed =
+        |why: String| CommandFailure::failed(format!("failed to get a description from {program}: {why}"));
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit()).kill_on_drop(true);
     let mut child = command.spawn().map_err(|error| failed(format!("it cannot be run: {error}")))?;
     let mut said = child.stdout.take().expect("it is piped above").take(DESCRIPTION_BYTES_MAX + 1);
@@ -137,10 +138,10 @@ async fn ask(program: &str, arguments: &[String]) -> Result<Vec<u8>, CommandFail
     });
     let status = match ended.await {
         Ok(status) => status.map_err(|error| failed(error.to_string()))?,
-        Err(_) => return Err(failed(format!("it did not end within {} s", PROGRAM_WAIT.as_secs()))),
+        Err(_) => return Err(failed(format!("it did not exit within {} s", PROGRAM_WAIT.as_secs()))),
     };
     let bytes = bounded(bytes, program)?;
-    if status.success() { Ok(bytes) } else { Err(failed(format!("it ended with {status}"))) }
+    if status.success() { Ok(bytes) } else { Err(failed(format!("it exited with {status}"))) }
 }
 
 impl ServiceCatalogue {
@@ -224,8 +225,8 @@ mod tests {
     #[test]
     fn a_description_of_a_later_format_is_refused() {
         let later = br#"{"format": 3, "service": "s", "namespace": "n", "handlers": [], "messages": {}}"#;
-        assert!(parse(later, "x").expect_err("a later one").to_string().contains("update it"));
-        assert!(parse(b"{}", "x").expect_err("none").to_string().contains("x is no description"));
+        assert!(parse(later, "x").expect_err("a later one").to_string().contains("upgrade this program"));
+        assert!(parse(b"{}", "x").expect_err("none").to_string().contains("x is not a service description"));
     }
 
     #[test]

@@ -90,7 +90,7 @@ pub async fn publish(
 ) -> Result<StoredEvent, CommandFailure> {
     let none = || {
         CommandFailure::usage(
-            "give the event's content: without fields it is 'null' for `struct Opened;`, '{}' for `struct Opened {}`",
+            "the event needs a payload: without fields, use 'null' for `struct Opened;` or '{}' for `struct Opened {}`",
         )
     };
     let (json, envelope) = (content(message)?.ok_or_else(none)?, envelope(message, None)?);
@@ -110,7 +110,7 @@ fn content(message: &MessageFlags) -> Result<Option<String>, CommandFailure> {
     match serde_json::from_str::<IgnoredAny>(&json) {
         Ok(_) => Ok(Some(json)),
         Err(error) => Err(CommandFailure::usage(format!(
-            "the content is no JSON ({error}): write it between single quotes, like '{{\"seats\": 2}}'"
+            "the payload is not valid JSON ({error}); put it in single quotes, like '{{\"seats\": 2}}'"
         ))),
     }
 }
@@ -121,10 +121,10 @@ fn read_input() -> Result<String, CommandFailure> {
         .lock()
         .take(INPUT_BYTES_MAX + 1)
         .read_to_string(&mut json)
-        .map_err(|error| CommandFailure::failed(format!("the standard input cannot be read: {error}")))?;
+        .map_err(|error| CommandFailure::failed(format!("failed to read standard input: {error}")))?;
     if json.len() as u64 > INPUT_BYTES_MAX {
         return Err(CommandFailure::usage(format!(
-            "the standard input has more than {INPUT_BYTES_MAX} bytes: no message is so large"
+            "standard input is too large for a message: it has more than {INPUT_BYTES_MAX} bytes"
         )));
     }
     Ok(json)
@@ -154,6 +154,6 @@ fn payload(json: &str) -> Payload {
 fn readable(name: &str, answer: &Payload) -> Result<Value, CommandFailure> {
     match ShownPayload::of(answer) {
         Some(ShownPayload::Payload(value)) => Ok(value),
-        _ => Err(CommandFailure::failed(format!("{name} was handled, and its answer cannot be read"))),
+        _ => Err(CommandFailure::failed(format!("{name} was handled, but its reply could not be decoded"))),
     }
 }

@@ -107,7 +107,7 @@ impl NodeWatch {
             let of =
                 self.service.as_ref().map(|service| format!(" of the service {service}")).unwrap_or_default();
             return Err(CommandFailure::failed(format!(
-                "no node{of} answered in the namespace {}: see whether one runs, on this NATS and in this namespace",
+                "no node{of} replied in the namespace {}; check that one is running on this NATS server and in this namespace",
                 self.namespace
             )));
         }

@@ -76,9 +76,7 @@ impl ServiceOutbox {
             return Ok(Self { admin });
         }
         let config = settings.redis.as_ref().ok_or_else(|| {
-            CommandFailure::usage(
-                "where is the outbox? Give --redis (or REDIS_URL in the environment), or --database",
-            )
+            CommandFailure::usage("no outbox store was given: set --redis (or REDIS_URL), or --database")
         })?;
         // whether it is good enough is the doctor's matter
         let config = config.clone().profile(convoke_core::Profile::Fast);
@@ -109,7 +107,7 @@ impl ServiceOutbox {
     /// When the store does not answer. What was done until then is done.
     pub async fn retry(&self, flags: &OutboxRetry) -> Result<BulkResult, CommandFailure> {
         let mut stopped = pin!(tokio::signal::ctrl_c());
-        let mut bulk = BulkRun::new("put back", flags.dry_run, flags.rate);
+        let mut bulk = BulkRun::new("requeued", flags.dry_run, flags.rate);
         let places = tokio::select! {
             places = self.places(flags) => places?,
             _ = &mut stopped => return Ok(bulk.interrupted()),
@@ -155,7 +153,7 @@ impl ServiceOutbox {
 fn failed(error: StoreError) -> CommandFailure {
     match error.kind() {
         StoreErrorKind::Refused => CommandFailure::failed(error.to_string()),
-        _ => CommandFailure::failed(format!("the store does not answer ({error}): look at `convoke doctor`")),
+        _ => CommandFailure::failed(format!("the store is unavailable ({error}); run `convoke doctor`")),
     }
 }
 
@@ -184,7 +182,7 @@ impl fmt::Display for RowPage {
             let source = one.source.as_ref().map_or_else(String::new, |node| format!(", staged by {node}"));
             writeln!(f, "    {}", wrapped(&format!("{}{source}{why}", one.id), 4, WIDTH))?;
         }
-        write!(f, "{} waiting, {} put aside", self.waiting, self.set_aside)?;
+        write!(f, "{} waiting, {} quarantined", self.waiting, self.set_aside)?;
         self.next.as_ref().map_or(Ok(()), |next| write!(f, "; more: add --after {next}"))
     }
 }

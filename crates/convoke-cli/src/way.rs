@@ -37,7 +37,7 @@ impl MessageWay {
         let runs = match found.first().map(|run| run.correlation) {
             None => {
                 return Err(CommandFailure::failed(format!(
-                    "no node remembers the message {message}: each remembers its last 4,096 runs, and those that failed longer"
+                    "no history found for the message {message}: each node keeps its last 4,096 handler attempts, and keeps failed ones longer"
                 )));
             }
             Some(first) if first != message => ask(first).await?,

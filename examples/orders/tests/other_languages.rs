@@ -48,7 +48,7 @@ async fn the_contracts_are_kept_and_a_field_taken_out_of_an_event_breaks_them() 
 
     let placed = described.contracts.components.schemas.get_mut("OrderPlaced").expect("it has a schema");
     placed["properties"].as_object_mut().expect("fields").remove("customerId").expect("it was there");
-    let expected = ["`orders.placed.v1` has no `customerId` any more"];
+    let expected = ["`orders.placed.v1` no longer has `customerId`"];
     assert_eq!(changes(&described, &directory).await.breaking, expected);
 }
 

@@ -12,7 +12,7 @@ use crate::{CommandFailure, dead::LetterSelection};
 /// What to do with dead letters.
 #[derive(Debug, Subcommand)]
 pub enum DeadCommand {
-    /// Lists them, oldest first.
+    /// Lists dead letters, oldest first.
     List {
         /// Which ones.
         #[command(flatten)]
@@ -21,14 +21,14 @@ pub enum DeadCommand {
         #[command(flatten)]
         page: ListFlags,
     },
-    /// Shows one with everything that is kept: content, headers, errors.
+    /// Shows a dead letter's payload, headers and errors.
     Show {
-        /// Its number, as `list` tells it.
+        /// The dead letter's number, as shown by `list`.
         number: u64,
     },
-    /// Sends them back to the handler that failed. If its node is not running, a dead letter stays until it is.
+    /// Replays dead letters to the handler that failed. A dead letter whose node is not running stays until that node is back.
     Replay(BulkFlags),
-    /// Takes them away for good.
+    /// Deletes dead letters permanently.
     Drop(BulkFlags),
 }
 
@@ -45,22 +45,22 @@ impl DeadCommand {
 /// Which dead letters.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub struct DeadFilter {
-    /// Of this service.
+    /// Only dead letters of this service.
     #[arg(long, value_name = "NAME")]
     pub service: Option<String>,
-    /// Of this wire name, such as orders.placed.v1.
+    /// Only messages with this wire name, such as orders.placed.v1.
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
-    /// Of this handler, such as Orders::place.
+    /// Only dead letters of this handler, such as Orders::place.
     #[arg(long, value_name = "HANDLER")]
     pub handler: Option<String>,
-    /// Of this node.
+    /// Only dead letters of this node.
     #[arg(long, value_name = "ID")]
     pub node: Option<String>,
-    /// Dead-lettered at least so long ago: 90s, 30m, 12h, 7d.
+    /// Only dead letters older than this: 90s, 30m, 12h, 7d.
     #[arg(long, value_name = "AGE", value_parser = age)]
     pub older_than: Option<Duration>,
-    /// Dead-lettered at most so long ago.
+    /// Only dead letters newer than this.
     #[arg(long, value_name = "AGE", value_parser = age)]
     pub younger_than: Option<Duration>,
 }
@@ -68,10 +68,10 @@ pub struct DeadFilter {
 /// A part of a list.
 #[derive(Debug, Clone, Args)]
 pub struct ListFlags {
-    /// At most so many, up to 1000.
+    /// The maximum number to list, up to 1000.
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = limit)]
     pub limit: usize,
-    /// Behind this number, as the page before said.
+    /// Starts after this number, as shown at the end of the previous page.
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     pub after: u64,
 }
@@ -79,18 +79,19 @@ pub struct ListFlags {
 /// To many dead letters at once.
 #[derive(Debug, Clone, Default, Args)]
 pub struct BulkFlags {
-    /// Their numbers, as `list` tells them. Without one, all that match the filters, and with none of these `--yes`.
+    /// The dead letters' numbers, as shown by `list`. Default: all that match the filters. Without numbers or filters, `--yes`
+    /// is required.
     pub numbers: Vec<u64>,
     /// Which ones.
     #[command(flatten)]
     pub filter: DeadFilter,
-    /// Counts them, and does nothing.
+    /// Counts the dead letters without changing anything.
     #[arg(long)]
     pub dry_run: bool,
-    /// At most so many in a second.
+    /// The maximum number of dead letters per second.
     #[arg(long, value_name = "N")]
     pub rate: Option<NonZeroU32>,
-    /// Really all of the namespace, when there is neither a number nor a filter.
+    /// Confirms that you mean all dead letters in the namespace, if you give no number or filter.
     #[arg(long)]
     pub yes: bool,
 }
@@ -101,7 +102,7 @@ fn age(text: &str) -> Result<Duration, String> {
 
 pub(super) fn limit(text: &str) -> Result<usize, String> {
     let fits = |limit: &usize| (1..=DEAD_LETTER_PAGE_MAX).contains(limit);
-    text.parse().ok().filter(fits).ok_or_else(|| format!("it is 1 to {DEAD_LETTER_PAGE_MAX}"))
+    text.parse().ok().filter(fits).ok_or_else(|| format!("must be from 1 to {DEAD_LETTER_PAGE_MAX}"))
 }
 
 impl DeadFilter {
@@ -125,8 +126,8 @@ impl BulkFlags {
         let filtered = self.filter != DeadFilter::default();
         match (&*self.numbers, filtered) {
             ([], false) if !self.yes && !self.dry_run => Err(CommandFailure::usage(
-                "this would be all dead letters of the namespace: give numbers or filters, or say --yes; --dry-run \
-                 counts them",
+                "this would affect all dead letters in the namespace: give numbers or filters, or confirm \
+                 with --yes; --dry-run counts them",
             )),
             ([], _) => Ok(LetterSelection::Matching(self.filter.letters())),
             (numbers, false) => Ok(LetterSelection::Numbers(numbers.to_vec())),

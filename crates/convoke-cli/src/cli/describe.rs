@@ -8,13 +8,13 @@ use crate::describe::DescriptionFormat;
 /// The service that is described.
 #[derive(Debug, Clone, Default, Args)]
 pub struct DescriptionSource {
-    /// A file with the description that a service wrote of itself, as JSON. Default: `-`, the standard input.
+    /// A file with the service's JSON description. Default: `-`, standard input.
     #[arg(value_name = "FILE", conflicts_with = "run")]
     pub file: Option<PathBuf>,
     /// The service's program, which is run with `describe --output json`.
     #[arg(long, value_name = "PROGRAM")]
     pub run: Option<String>,
-    /// Other arguments for the program than `describe --output json`.
+    /// Arguments to pass to the program instead of `describe --output json`.
     #[arg(last = true, requires = "run", value_name = "ARGUMENT")]
     pub arguments: Vec<String>,
 }
@@ -25,7 +25,7 @@ pub struct DescribeFlags {
     /// The service.
     #[command(flatten)]
     pub source: DescriptionSource,
-    /// The format. AsyncAPI 3.1 is JSON whatever `--output` says.
+    /// The format. AsyncAPI 3.1 is always JSON, regardless of `--output`.
     #[arg(long, value_enum, default_value_t)]
     pub format: DescriptionFormat,
 }
@@ -33,9 +33,9 @@ pub struct DescribeFlags {
 /// What to do with the contracts of a service.
 #[derive(Debug, Subcommand)]
 pub enum ContractsCommand {
-    /// Fails when others could no longer talk to the service as they do, with one sentence for each reason.
+    /// Checks for breaking changes, and prints one line for each.
     ///
-    /// Others are those who send its commands and queries, and who read its replies and events.
+    /// A change is breaking if it affects senders of the service's commands and queries, or readers of its replies and events.
     Check(ContractsFlags),
 }
 
@@ -45,10 +45,10 @@ pub struct ContractsFlags {
     /// The service as it is now.
     #[command(flatten)]
     pub source: DescriptionSource,
-    /// The file in the service's repository that keeps its contracts.
+    /// The contracts file in the service's repository.
     #[arg(long, value_name = "FILE", default_value = "contracts.json")]
     pub contracts: PathBuf,
-    /// Accepts the service as it is now: writes the file.
+    /// Accepts the current contracts and writes them to the file.
     #[arg(long)]
     pub write: bool,
 }

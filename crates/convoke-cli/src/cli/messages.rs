@@ -12,12 +12,12 @@ pub const TIMEOUT_MAX: Duration = Duration::from_hours(24);
 pub struct MessageFlags {
     /// The wire name, such as orders.place.v1.
     pub name: String,
-    /// The content as JSON; `-` reads it from the standard input. A command or a query without fields needs none.
+    /// The payload as JSON. `-` reads it from standard input. Optional for a command or query without fields.
     pub json: Option<String>,
-    /// A header that goes with the message. May be given several times.
+    /// A header to send with the message. You can repeat this flag.
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = header)]
     pub headers: Vec<(String, String)>,
-    /// The longest time to wait: 500ms, 5s, 1m. [default: the nodes' request_timeout, 10s]
+    /// The timeout, such as 500ms, 5s or 1m. [default: the nodes' request_timeout, 10s]
     #[arg(long, value_name = "TIME", value_parser = timeout)]
     pub timeout: Option<Duration>,
 }
@@ -25,10 +25,10 @@ pub struct MessageFlags {
 /// Which events are shown.
 #[derive(Debug, Clone, Default, Args)]
 pub struct TailFlags {
-    /// Their wire names, such as orders.placed.v1. Without one, all events of the namespace.
+    /// The wire names of the events, such as orders.placed.v1. Default: all events in the namespace.
     #[arg(value_name = "EVENT")]
     pub names: Vec<String>,
-    /// Ends after so many.
+    /// Exits after this many events.
     #[arg(long, value_name = "N")]
     pub count: Option<NonZeroU64>,
 }

@@ -24,7 +24,7 @@ pub(super) fn breaking(kept: &Contracts, now: &Contracts) -> Vec<String> {
     let mut found = Vec::new();
     for (name, old) in &kept.messages {
         let Some(new) = now.messages.get(name) else {
-            found.push(format!("`{name}` is gone"));
+            found.push(format!("`{name}` was removed"));
             continue;
         };
         if old.kind != new.kind {
@@ -37,7 +37,7 @@ pub(super) fn breaking(kept: &Contracts, now: &Contracts) -> Vec<String> {
             found.push(format!("`{name}` was {old} and is {new}"));
         }
         if old.idempotent && !new.idempotent {
-            found.push(format!("`{name}` is idempotent no more: each repeat of it would run"));
+            found.push(format!("`{name}` is no longer idempotent: each retry would run it again"));
         }
         for part in parts(name, old, new) {
             part.compare(kept, now, &mut found);
@@ -66,7 +66,7 @@ fn parts<'a>(name: &str, old: &'a MessageContract, new: &'a MessageContract) -> 
     [
         part(format!("`{name}`"), old.kind != MessageKind::Event, &old.payload, &new.payload),
         part(format!("the reply to `{name}`"), false, &old.reply, &new.reply),
-        part(format!("the refusal of `{name}`"), false, &old.error, &new.error),
+        part(format!("the rejection of `{name}`"), false, &old.error, &new.error),
     ]
 }
 
@@ -74,7 +74,7 @@ impl Part<'_> {
     fn compare(&self, kept: &Contracts, now: &Contracts, found: &mut Vec<String>) {
         let (Some(old), Some(new)) = (self.old, self.new) else {
             if self.old.is_some() {
-                found.push(format!("{} has no schema any more", self.title));
+                found.push(format!("{} no longer has a schema", self.title));
             }
             return;
         };
@@ -162,7 +162,7 @@ impl<'a> Comparison<'a> {
             let is_of_type =
                 range(new).is_some_and(|(least, most)| now == if is_most { most } else { least } as f64);
             if is_tighter && !is_of_type {
-                self.found.push(format!("{what} has now the {keyword} {now}"));
+                self.found.push(format!("{what} now has the {keyword} {now}"));
             }
         }
     }
@@ -194,23 +194,23 @@ impl<'a> Comparison<'a> {
             match new_fields.and_then(|fields| fields.get(name)) {
                 Some(new_field) => self.schemas(old_field, new_field, &path(name)),
                 None if !self.sent => {
-                    self.found.push(format!("{} has no `{}` any more", self.title, path(name)))
+                    self.found.push(format!("{} no longer has `{}`", self.title, path(name)))
                 }
                 None if new.get("additionalProperties") == Some(&Value::Bool(false)) => {
-                    self.found.push(format!("{} takes no `{}` any more", self.title, path(name)))
+                    self.found.push(format!("{} no longer accepts `{}`", self.title, path(name)))
                 }
                 None => {}
             }
         }
         if self.sent {
             for name in required(new).filter(|name| !required(old).any(|known| known == *name)) {
-                self.found.push(format!("whoever sends {} must now give `{}`", self.title, path(name)));
+                self.found.push(format!("{} now requires `{}`", self.title, path(name)));
             }
         } else {
             let there = |name: &&str| new_fields.is_some_and(|fields| fields.contains_key(*name));
             for name in required(old).filter(there).filter(|name| !required(new).any(|known| known == *name))
             {
-                self.found.push(format!("{} may now come without `{}`", self.title, path(name)));
+                self.found.push(format!("{} may now omit `{}`", self.title, path(name)));
             }
         }
     }

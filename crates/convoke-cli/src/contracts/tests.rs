@@ -28,11 +28,7 @@ fn object(fields: &Value, required: &[&str]) -> Value {
 fn a_new_field_is_for_those_who_must_send_it() {
     let (text, old) = (json!({ "type": "string" }), object(&json!({}), &[]));
     check(&old, &object(&json!({ "note": text }), &[]), &[]);
-    check(
-        &old,
-        &object(&json!({ "note": text }), &["note"]),
-        &["whoever sends `place` must now give `note`"],
-    );
+    check(&old, &object(&json!({ "note": text }), &["note"]), &["`place` now requires `note`"]);
 }
 
 #[test]
@@ -40,8 +36,8 @@ fn a_field_that_is_gone_is_missed_by_those_who_read_it() {
     let line = object(&json!({ "price": { "type": "number" } }), &["price"]);
     let old = object(&json!({ "lines": { "type": "array", "items": line } }), &["lines"]);
     let new = object(&json!({ "lines": { "type": "array", "items": object(&json!({}), &[]) } }), &["lines"]);
-    check(&old, &new, &["`placed` has no `lines[].price` any more"]);
-    check(&old, &object(&json!({}), &[]), &["`placed` has no `lines` any more"]);
+    check(&old, &new, &["`placed` no longer has `lines[].price`"]);
+    check(&old, &object(&json!({}), &[]), &["`placed` no longer has `lines`"]);
 }
 
 #[test]
@@ -81,7 +77,7 @@ fn a_closed_type_takes_no_field_that_is_gone_and_may_get_another_one() {
     let text = json!({ "type": "string" });
     let (one, two) = (closed(json!({ "id": text })), closed(json!({ "id": text, "note": text })));
     check(&one, &two, &[]);
-    check(&two, &one, &["`place` takes no `note` any more", "`placed` has no `note` any more"]);
+    check(&two, &one, &["`place` no longer accepts `note`", "`placed` no longer has `note`"]);
 }
 
 #[test]
@@ -104,12 +100,12 @@ fn a_message_may_not_go_nor_change_its_kind_or_format() {
     let mut new = old.clone();
     let (mut once, again) = (old.clone(), old.clone());
     once.messages.get_mut("place").expect("it is there").idempotent = true;
-    assert_eq!(breaking(&once, &again), ["`place` is idempotent no more: each repeat of it would run"]);
+    assert_eq!(breaking(&once, &again), ["`place` is no longer idempotent: each retry would run it again"]);
     assert_eq!(breaking(&again, &once), [""; 0]);
     new.messages.remove("place");
     new.messages.get_mut("placed").expect("it is there").content_type =
         Some("application/msgpack".to_owned());
-    let expected = ["`place` is gone", "`placed` was application/json and is application/msgpack"];
+    let expected = ["`place` was removed", "`placed` was application/json and is application/msgpack"];
     assert_eq!(breaking(&old, &new), expected);
 }
 
@@ -120,13 +116,13 @@ fn of_variants_that_look_alike_one_must_fit() {
     let (a, b, c) = (variant("a"), variant("b"), variant("c"));
     let untagged = |variants: &[&Value]| json!({ "anyOf": variants });
     check(&untagged(&[&a, &b]), &untagged(&[&a, &b]), &[]);
-    let gone = "whoever sends `place` must now give `a`";
+    let gone = "`place` now requires `a`";
     check(&untagged(&[&a, &b]), &untagged(&[&a]), &[gone]);
     let flattened =
         |variants: &[&Value]| json!({ "type": "object", "properties": { "id": text }, "oneOf": variants });
     check(&flattened(&[&a, &b]), &flattened(&[&a, &b]), &[]);
-    let gone = "whoever sends `place` must now give `c`";
-    check(&flattened(&[&a]), &flattened(&[&c]), &[gone, "`placed` has no `a` any more"]);
+    let gone = "`place` now requires `c`";
+    check(&flattened(&[&a]), &flattened(&[&c]), &[gone, "`placed` no longer has `a`"]);
 }
 
 #[test]
@@ -149,6 +145,6 @@ fn numbers_and_texts_that_were_taken_are_taken_on() {
     check(&large, &small, &["`n` of `place` was uint64 and is uint8"]);
     check(&small, &large, &["`n` of `placed` was uint8 and is uint64"]);
     let text = |most: u32| of(json!({ "type": "string", "maxLength": most }));
-    check(&text(200), &text(100), &["`n` of `place` has now the maxLength 100"]);
+    check(&text(200), &text(100), &["`n` of `place` now has the maxLength 100"]);
     check(&text(100), &text(200), &[]);
 }

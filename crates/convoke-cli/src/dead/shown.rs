@@ -109,7 +109,7 @@ impl fmt::Display for ShownPage {
             let (number, at, name) = (one.number, time(one.dead_lettered_at), &one.name);
             let line = format!("{at}  {name}  {} of {} on {}", handler(one), one.service, one.node);
             writeln!(f, "{number:>8}  {}", wrapped(&line, MARGIN, WIDTH))?;
-            let error = one.errors.first().map_or("no error is known", String::as_str);
+            let error = one.errors.first().map_or("no error was recorded", String::as_str);
             let attempts =
                 if one.attempts == 1 { "1 attempt" } else { &format!("{} attempts", one.attempts) };
             let replays =
@@ -130,7 +130,7 @@ impl fmt::Display for ShownLetter {
         const LABEL: usize = 11;
         let mut row = |label: &str, text: &str| writeln!(f, "{label:<LABEL$}{}", wrapped(text, LABEL, WIDTH));
         row("number", &self.number.to_string())?;
-        row("given up", &time(self.dead_lettered_at))?;
+        row("failed at", &time(self.dead_lettered_at))?;
         row("message", &format!("{} {}", self.name, self.message_id))?;
         row("handler", &format!("{} of {} on {}", handler(self), self.service, self.node))?;
         row("replay to", &self.target)?;
@@ -146,12 +146,15 @@ impl fmt::Display for ShownLetter {
             row("header", &format!("{name}: {value}"))?;
         }
         let number = self.number;
-        let next =
-            format!("mend the cause, then `convoke dead replay {number}`; or `convoke dead drop {number}`");
+        let next = format!(
+            "fix the cause and run `convoke dead replay {number}`, or discard it with `convoke dead drop {number}`"
+        );
         row("next", &next)?;
         match &self.payload {
             Some(ShownPayload::Payload(value)) => write!(f, "\n{value:#}"),
-            Some(ShownPayload::PayloadBase64(text)) => write!(f, "\ncannot be read; in base64:\n{text}"),
+            Some(ShownPayload::PayloadBase64(text)) => {
+                write!(f, "\nfailed to decode the payload; in base64:\n{text}")
+            }
             None => Ok(()),
         }
     }

@@ -14,13 +14,13 @@ pub(super) fn rejected(name: &str, rejection: Value) -> CommandFailure {
 pub(super) fn failed(name: &str, json: &str, failed: &DeliveryError) -> CommandFailure {
     let failure = match failed {
         DeliveryError::Undecodable(why) => {
-            CommandFailure::usage(format!("{name} cannot be read: {}", with_field(json, why)))
+            CommandFailure::usage(format!("failed to decode {name}: {}", with_field(json, why)))
         }
         DeliveryError::Invalid(_) | DeliveryError::KeyReused => {
             CommandFailure::usage(format!("{name}: {failed}"))
         }
         DeliveryError::NoHandler => CommandFailure::failed(format!(
-            "no node handles {name}: look at its name, at --namespace, and whether it is a command or a query"
+            "no node handles {name}; check the name, --namespace, and whether it is a command or a query"
         )),
         _ => CommandFailure::failed(format!("{name}: {failed}{}", whether_it_ran(failed.executed()))),
     };

@@ -134,12 +134,14 @@ fn check_references(whole: &Value, part: &Value) {
 #[test]
 fn what_is_no_description_is_told_with_its_source() {
     with_input(&["describe"], "").ended(2).said(&["--run PROGRAM"]);
-    with_input(&["describe"], "{}").ended(1).said(&["the standard input is no description", "App::describe"]);
+    with_input(&["describe"], "{}")
+        .ended(1)
+        .said(&["the standard input is not a service description", "App::describe"]);
     convoke(&["describe", "missing.json"]).ended(1).said(&["missing.json"]);
     convoke(&["describe", "--run", "./no-such-program"])
         .ended(1)
         .said(&["./no-such-program", "cannot be run"]);
-    convoke(&["describe", "--run", "false"]).ended(1).said(&["false does not describe itself"]);
+    convoke(&["describe", "--run", "false"]).ended(1).said(&["failed to get a description from false"]);
     let endless = convoke(&["describe", "--run", "cat", "--", "/dev/zero"]).ended(1);
     endless.said(&["more than 16777216 bytes"]);
 }

@@ -195,7 +195,7 @@ async fn an_event_is_stored_for_its_handlers() {
         if handled(&plain) && keyed.as_str().is_some_and(handled) { Ok(()) } else { Err(seen) }
     })
     .await;
-    world.convoke(&["publish", "seats.reserved.v1"]).ended(2).said(&["give the event's content"]);
+    world.convoke(&["publish", "seats.reserved.v1"]).ended(2).said(&["the event needs a payload"]);
     assert_eq!(world.node.stop().await.lost, 0);
 }
 
@@ -204,7 +204,7 @@ fn what_cannot_be_sent_is_refused_before_anything_is_connected() {
     let refused = |arguments: &[&str], said: &str| {
         convoke(&[arguments, &["--nats", "nats://127.0.0.1:1"]].concat()).ended(2).said(&[said]);
     };
-    refused(&["send", "a.b.v1", "{seats: 2}"], "between single quotes");
+    refused(&["send", "a.b.v1", "{seats: 2}"], "in single quotes");
     refused(&["send", "a.b.v1", "1", "--key", "two words"], "without spaces");
     refused(&["send", "a.b.v1", "1", "--header", "tenant"], "tenant=acme");
     refused(&["send", "a.b.v1", "1", "--header", "a b=c"], "a header's name");

@@ -75,6 +75,7 @@ async fn the_way_of_a_message_is_told_from_any_message_of_its_chain() {
     let event = way[1]["id"].as_str().expect("an id");
     let shown = world.convoke(&["way", event]).ended(0);
     shown.said(&["AFTER", "reserve ", "reserved ", "seats.reserved.v1"]);
-    world.convoke(&["way", SHOW]).ended(1).said(&["no node remembers the message", SHOW]);
+    assert_eq!(world.convoke(&["history", event, "--output", "json"]).ended(0).json(), way);
+    world.convoke(&["way", SHOW]).ended(1).said(&["no history found for the message", SHOW]);
     world.convoke(&["way", "17"]).ended(2);
 }

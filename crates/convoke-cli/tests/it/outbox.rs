@@ -74,10 +74,10 @@ async fn stores_in<D: SqlDatabase>(pool: &Pool<D>) -> Stores<D> {
 }
 
 async fn what_was_put_aside_is_listed_and_waits_again(stores: &dyn OutboxStore, server: [&str; 2]) {
-    outbox(server, &["list"]).ended(0).said(&["0 waiting, 0 put aside"]);
+    outbox(server, &["list"]).ended(0).said(&["0 waiting, 0 quarantined"]);
     fill(stores, 7).await;
     let text =
-        outbox(server, &["list"]).ended(0).said(&["7 waiting, 7 put aside", "unreadable", "too large"]);
+        outbox(server, &["list"]).ended(0).said(&["7 waiting, 7 quarantined", "unreadable", "too large"]);
     assert!(!text.stdout.contains('\u{1b}'), "{text:?}");
     assert!(text.stdout.lines().all(|line| line.chars().count() <= 80), "{}", text.stdout);
 
@@ -102,8 +102,8 @@ async fn what_was_put_aside_is_listed_and_waits_again(stores: &dyn OutboxStore, 
     assert_eq!(counted(&["--dry-run"]), (7.into(), 0.into()));
     assert_eq!(counted(&[&places[0], &places[1]]), (2.into(), 2.into()));
     assert_eq!(counted(&["--yes"]), (5.into(), 5.into()));
-    outbox(server, &["list", "--waiting"]).ended(0).said(&["14 waiting, 0 put aside"]);
-    outbox(server, &["retry", "0:0"]).ended(0).said(&["0 of 1 put back"]);
+    outbox(server, &["list", "--waiting"]).ended(0).said(&["14 waiting, 0 quarantined"]);
+    outbox(server, &["retry", "0:0"]).ended(0).said(&["0 of 1 requeued"]);
     outbox(server, &["retry", "nowhere"]).ended(1).said(&["\"nowhere\" is no place"]);
 }
 
@@ -112,5 +112,5 @@ async fn without_a_redis_it_is_told_within_five_seconds() {
     let Some(server) = RedisServer::start_or_skip("outbox, away").await else { return };
     convoke(&["outbox", "list", "--service", "orders"]).ended(2).said(&["--redis", "REDIS_URL"]);
     server.kill();
-    outbox(["--redis", &server.url()], &["list"]).ended(1).soon().said(&["does not answer"]);
+    outbox(["--redis", &server.url()], &["list"]).ended(1).soon().said(&["the store is unavailable"]);
 }
