@@ -35,7 +35,7 @@ const POLICY: &str = "default-src 'self'; img-src data:; frame-ancestors 'none'"
 ///
 /// Create it with [`dashboard`], and merge it into a router.
 #[derive(Debug, Default)]
-#[must_use = "it is served by a router that it is merged into"]
+#[must_use = "a dashboard does nothing until you merge it into a router"]
 pub struct Dashboard {
     bearer: Option<Bearer>,
     hidden: HiddenFields,

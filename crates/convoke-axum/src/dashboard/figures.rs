@@ -49,7 +49,8 @@ struct HandlerSum {
 }
 
 impl ServiceFigures {
-    /// Adds up what the nodes told, also by handler: those in trouble first, then the busiest.
+    /// Sums the nodes' reports, in total and by handler. Handlers in trouble come first, then the busiest. Internal
+    /// handlers are listed only if they are in trouble.
     pub(super) fn of(
         nodes: &NodeHistories,
         backlog: Option<u64>,
@@ -78,6 +79,7 @@ impl ServiceFigures {
         let mut handlers: Vec<_> = sums
             .into_iter()
             .map(|((handler, message), sum)| sum.figures(handler, message, letters))
+            .filter(|one| one.is_in_trouble() || !is_internal(&one.handler, &one.message))
             .collect();
         handlers.sort_by(|a, b| {
             let place = |one: &HandlerFigures| (one.dead, one.failed);
@@ -106,6 +108,16 @@ impl HandlerSum {
 impl HandlerFigures {
     pub(super) fn is_in_trouble(&self) -> bool {
         self.failed > 0 || self.dead > 0
+    }
+}
+
+/// Returns whether this is one of the handlers that `App::awaits` registers. Node reports do not mark them, so they are
+/// recognized by name: their titles end in a wire name, where an application's end in a method name.
+pub(super) fn is_internal(handler: &str, message: &str) -> bool {
+    match handler.split_once("::") {
+        Some(("Waits", event)) => event == message,
+        Some(("WaitsOver", _)) => message.starts_with("convoke."),
+        _ => false,
     }
 }
 

@@ -5,7 +5,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::{
-    figures::{NodeHistories, rounded},
+    figures::{NodeHistories, is_internal, rounded},
     history::{HandlerRates, NodeHistory},
 };
 
@@ -86,8 +86,10 @@ fn columns(nodes: &NodeHistories, now: Instant) -> (Vec<FlowNode>, Vec<usize>) {
 fn side(nodes: &NodeHistories, columns: &[usize], width: usize, events: bool) -> Vec<FlowMessage> {
     let handled = || {
         nodes.values().zip(columns).flat_map(move |(node, column)| {
-            let of_side =
-                node.handlers().filter(move |(handler, _)| (handler.kind == MessageKind::Event) == events);
+            let of_side = node.handlers().filter(move |(handler, recent)| {
+                let is_shown = recent.counts.failed > 0 || !is_internal(&handler.handler, &handler.message);
+                is_shown && (handler.kind == MessageKind::Event) == events
+            });
             of_side.map(move |(handler, recent)| (&*handler.message, *column, recent))
         })
     };

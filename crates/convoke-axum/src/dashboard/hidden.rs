@@ -34,7 +34,11 @@ impl HiddenFields {
     /// The error without the value that it quotes when a message could not be decoded: it may be that of a hidden field.
     pub(super) fn strip_error(&self, error: &str) -> String {
         let quotes = !self.is_empty() && error.starts_with(UNDECODABLE);
-        if quotes { format!("{UNDECODABLE}: it does not fit the type") } else { error.to_owned() }
+        if quotes {
+            format!("{UNDECODABLE}: the payload does not match the message type")
+        } else {
+            error.to_owned()
+        }
     }
 
     fn has(&self, name: &str) -> bool {
@@ -67,7 +71,7 @@ mod tests {
         let error = "undecodable: invalid type: integer `7`, expected a string";
         assert_eq!(HiddenFields::default().strip_error(error), error);
         let hidden = HiddenFields(vec!["pin".to_owned()]);
-        assert_eq!(hidden.strip_error(error), "undecodable: it does not fit the type");
+        assert_eq!(hidden.strip_error(error), "undecodable: the payload does not match the message type");
         assert_eq!(hidden.strip_error("the disk is full"), "the disk is full");
     }
 }

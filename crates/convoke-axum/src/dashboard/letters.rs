@@ -114,8 +114,12 @@ struct DeadLetterActions {
 
 impl DeadLetterActions {
     async fn of(mediator: &Mediator, range: LetterRange) -> Result<Self, ProblemDetails> {
-        let gone =
-            || ProblemDetails::new(StatusCode::NOT_FOUND, "these letters are gone: somebody settled them");
+        let gone = || {
+            ProblemDetails::new(
+                StatusCode::NOT_FOUND,
+                "these dead letters no longer exist: they were already replayed or dropped",
+            )
+        };
         let letters = mediator.dead_letters().ok_or_else(gone)?;
         let first = letters.show(range.first, soon()).await.map_err(|error| away(&error))?;
         let first = first.filter(|letter| letter.service == mediator.service()).ok_or_else(gone)?;
@@ -145,7 +149,7 @@ impl DeadLetterActions {
             after = next;
         }
         let DeadLetterCause { handler, message: name, .. } = &self.reason;
-        info!(handler, name, letters = shown.len(), "dead letters were looked at on the dashboard");
+        info!(handler, name, letters = shown.len(), "dead letters were viewed on the dashboard");
         Ok(shown)
     }
 
@@ -197,7 +201,7 @@ impl DeadLetterActions {
             Err(error)
                 if matches!(error.kind(), TransportErrorKind::Refused | TransportErrorKind::TooLarge) =>
             {
-                warn!(%error, number, "a dead letter stays");
+                warn!(%error, number, "failed to replay or drop a dead letter");
                 result.refused += 1;
             }
             Err(error) => return Err(error),
@@ -244,7 +248,7 @@ fn content(stored: &StoredDeadLetter, hidden: &HiddenFields) -> Value {
                 return value;
             }
             format!(
-                "{bytes} bytes are too many for this page: `convoke dead show {}` writes them",
+                "the payload is too large for this page ({bytes} bytes); use `convoke dead show {}`",
                 stored.number
             )
             .into()
@@ -252,7 +256,7 @@ fn content(stored: &StoredDeadLetter, hidden: &HiddenFields) -> Value {
         Some(ShownPayload::PayloadBase64(text)) if hidden.is_empty() && text.len() <= SHOWN_BYTES_MAX => {
             text.into()
         }
-        _ => "it cannot be read".into(),
+        _ => "failed to decode the payload".into(),
     }
 }
 
@@ -261,7 +265,7 @@ fn soon() -> Instant {
 }
 
 fn away(error: &TransportError) -> ProblemDetails {
-    warn!(%error, "the dead letters cannot be reached");
-    let detail = "the broker does not give the dead letters now: try again, the node's log says why";
+    warn!(%error, "failed to access dead letters");
+    let detail = "failed to access dead letters on the broker; check the node's log and try again";
     ProblemDetails::new(StatusCode::SERVICE_UNAVAILABLE, detail).retry_after(1)
 }

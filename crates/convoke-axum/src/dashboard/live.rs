@@ -183,8 +183,7 @@ impl LiveFeed {
                 Ok(_) => (began.elapsed() * LETTERS_PAUSE_SHARE).clamp(LETTERS_EVERY, LETTERS_PAUSE_MAX),
                 Err(_) => LETTERS_EVERY,
             };
-            letters
-                .send_replace(Some(read.map_err(|error| warn!(%error, "the dead letters cannot be read"))));
+            letters.send_replace(Some(read.map_err(|error| warn!(%error, "failed to read dead letters"))));
             let _ = timeout(pause, self.letters_changed.notified()).await; // whichever comes first
         }
     }

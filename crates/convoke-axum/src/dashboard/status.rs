@@ -37,8 +37,8 @@ impl ServiceStatus {
             Some(Ok(letters)) => waiting_letters(letters, can_replay),
             None => None,
             Some(Err(())) => Some(Self::new(
-                "The dead letters cannot be read.",
-                "Whether messages need you is not known until the broker gives them. The log of this node says why.",
+                "Failed to read dead letters.",
+                "The dashboard cannot show dead letters until the broker responds. Check this node's log for the cause.",
             )),
         });
         found.extend(failing(nodes, handlers));
@@ -47,13 +47,13 @@ impl ServiceStatus {
         let mut found = found.into_iter();
         let Some(mut first) = found.next() else {
             return match letters {
-                None => Self::new("Looking …", "The dead letters are read."),
+                None => Self::new("Loading …", "Reading dead letters."),
                 Some(_) => Self { text: "All is well.".to_owned(), advice: None },
             };
         };
         let others: Vec<_> = found.map(|one| one.text).collect();
         if let Some(advice) = first.advice.as_mut().filter(|_| !others.is_empty()) {
-            *advice = format!("{advice} Besides: {}", others.join(" "));
+            *advice = format!("{advice} Also: {}", others.join(" "));
         }
         first
     }
@@ -74,13 +74,13 @@ fn missing(nodes: &NodeHistories, now: Instant) -> Vec<ServiceStatus> {
         return Vec::new();
     }
     let text = format!(
-        "{} {} not answer.",
+        "{} {} not responding.",
         named("nodes", silent.iter().copied()),
-        verb(silent.len(), "does", "do")
+        verb(silent.len(), "is", "are")
     );
     vec![ServiceStatus::new(
         text,
-        "What is silent now answered a moment ago, and was not told to stop. Start it again, or look into its log.",
+        "There was no graceful shutdown. Check the logs, and restart any node that is down.",
     )]
 }
 
@@ -91,11 +91,16 @@ fn troubles(nodes: &NodeHistories, needed: bool) -> Vec<ServiceStatus> {
     let told = problems.into_iter().map(|(dependency, on)| {
         let who = named("nodes", on.iter().copied());
         let (text, advice) = if needed {
-            let text = format!("{who} {} for {dependency}.", verb(on.len(), "waits", "wait"));
-            (text, "Until it is back, no work goes there. The log says why it is away.")
+            let text = format!("{who} {} for {dependency}.", verb(on.len(), "is waiting", "are waiting"));
+            (text, "Affected nodes are not ready until it recovers. Check the logs for the cause.")
+        } else if dependency == "events" {
+            (
+                format!("{who} found a gap in the event stream."),
+                "Events may be lost. The log lists them and explains the fix.",
+            )
         } else {
-            let text = format!("{who} {} trouble with {dependency}.", verb(on.len(), "has", "have"));
-            (text, "The work goes on. The log says what is wrong.")
+            let text = format!("{who} {} a problem with {dependency}.", verb(on.len(), "has", "have"));
+            (text, "Messages are still being handled. Check the logs for the cause.")
         };
         ServiceStatus::new(text, advice)
     });
@@ -109,8 +114,8 @@ fn failing(nodes: &NodeHistories, handlers: &[HandlerFigures]) -> Option<Service
     let lately = handlers.iter().filter(|one| one.failed > 0).map(|one| &*one.handler);
     let told: BTreeSet<_> = handlers.iter().filter(|one| one.dead > 0).map(|one| &*one.handler).collect();
     let failing: BTreeSet<_> = of_health.chain(lately).filter(|handler| !told.contains(handler)).collect();
-    let text = format!("{} failed lately.", named("handlers", failing.iter().copied()));
-    let advice = "The log says why. A handler stands here until it works again, and a view that lacks an event until its node starts again.";
+    let text = format!("{} failed recently.", named("handlers", failing.iter().copied()));
+    let advice = "Check the logs for the cause. A handler is listed until it recovers. A view that missed an event is listed until its node restarts.";
     (!failing.is_empty()).then(|| ServiceStatus::new(text, advice))
 }
 
@@ -132,14 +137,14 @@ fn waiting_letters(letters: &DeadLetterSummary, can_replay: bool) -> Option<Serv
     };
     let text = match (letters.count, letters.more) {
         (0, _) => return None,
-        (_, true) => format!("More than {count} messages need you."),
-        (1, false) => "1 message needs you.".to_owned(),
-        (_, false) => format!("{count} messages need you."),
+        (_, true) => format!("More than {count} messages were dead-lettered."),
+        (1, false) => "1 message was dead-lettered.".to_owned(),
+        (_, false) => format!("{count} messages were dead-lettered."),
     };
     let advice = if can_replay {
-        "Their handlers gave up. Look why, mend the cause, then replay them."
+        "Check the errors, fix the cause, then replay them."
     } else {
-        "Their handlers gave up. `convoke dead show` says why; mend the cause, then `convoke dead replay`."
+        "Check the errors with `convoke dead show`, fix the cause, then run `convoke dead replay`."
     };
     Some(ServiceStatus::new(text, advice))
 }
@@ -147,9 +152,12 @@ fn waiting_letters(letters: &DeadLetterSummary, can_replay: bool) -> Option<Serv
 fn stopping(nodes: &NodeHistories) -> Option<ServiceStatus> {
     let stopping = nodes.iter().filter(|(_, node)| node.report.stopping);
     let stopping: Vec<_> = stopping.map(|(id, _)| id.as_str()).collect();
-    let text =
-        format!("{} {}.", named("nodes", stopping.iter().copied()), verb(stopping.len(), "stops", "stop"));
-    let answer = ServiceStatus::new(text, "It finishes what it has in hand, and takes nothing new.");
+    let text = format!(
+        "{} {}.",
+        named("nodes", stopping.iter().copied()),
+        verb(stopping.len(), "is stopping", "are stopping")
+    );
+    let answer = ServiceStatus::new(text, "Messages in flight will finish. No new messages are accepted.");
     (!stopping.is_empty()).then_some(answer)
 }
 
@@ -201,7 +209,7 @@ mod tests {
         let answer = ServiceStatus::of(nodes, &[], Some(&Ok(letters)), true, Instant::now() + later);
         assert_eq!(answer.text, text);
         let advice = answer.advice.unwrap_or_default();
-        assert_eq!(advice.split_once("Besides: ").map_or("", |(_, besides)| besides), besides);
+        assert_eq!(advice.split_once("Also: ").map_or("", |(_, besides)| besides), besides);
     }
 
     #[test]
@@ -209,16 +217,16 @@ mod tests {
         let now = Duration::ZERO;
         let well = nodes(&[("a", &[], &[]), ("b", &[], &[])]);
         check(&well, WELL, now, "All is well.", "");
-        check(&well, DeadLetterSummary { count: 1, ..WELL }, now, "1 message needs you.", "");
+        check(&well, DeadLetterSummary { count: 1, ..WELL }, now, "1 message was dead-lettered.", "");
         let many = DeadLetterSummary { count: 2000, more: true, ..WELL };
-        check(&well, many, now, "More than 2,000 messages need you.", "");
+        check(&well, many, now, "More than 2,000 messages were dead-lettered.", "");
         let later = Duration::from_secs(6);
         check(
             &well,
             DeadLetterSummary { count: 3, ..WELL },
             later,
-            "a and b do not answer.",
-            "3 messages need you.",
+            "a and b are not responding.",
+            "3 messages were dead-lettered.",
         );
 
         let ill = nodes(&[
@@ -226,10 +234,11 @@ mod tests {
             ("b", &["nats"], &["redis"]),
             ("c", &["nats"], &["handler Mails::tell"]),
         ]);
-        let besides = "3 messages need you. Mails::tell failed lately. b has trouble with redis.";
-        check(&ill, DeadLetterSummary { count: 3, ..WELL }, now, "3 nodes wait for nats.", besides);
-        let besides = format!("3 nodes do not answer. {besides}");
-        check(&ill, DeadLetterSummary { count: 3, ..WELL }, later, "3 nodes wait for nats.", &besides);
+        let besides =
+            "3 messages were dead-lettered. Mails::tell failed recently. b has a problem with redis.";
+        check(&ill, DeadLetterSummary { count: 3, ..WELL }, now, "3 nodes are waiting for nats.", besides);
+        let besides = format!("3 nodes are not responding. {besides}");
+        check(&ill, DeadLetterSummary { count: 3, ..WELL }, later, "3 nodes are waiting for nats.", &besides);
     }
 
     #[test]
@@ -238,14 +247,14 @@ mod tests {
         let later = Duration::from_secs(6);
         let alone = seen.get_mut("a").expect("it is there");
         alone.hear(alone.report.clone(), Instant::now() + later, u64::MAX);
-        check(&seen, WELL, later, "a waits for nats.", "");
+        check(&seen, WELL, later, "a is waiting for nats.", "");
     }
 
     #[test]
     fn before_the_letters_are_read_nothing_is_said_to_be_well() {
         let answer =
             |letters| ServiceStatus::of(&nodes(&[("a", &[], &[])]), &[], letters, true, Instant::now()).text;
-        assert_eq!(answer(None), "Looking …");
-        assert_eq!(answer(Some(&Err(()))), "The dead letters cannot be read.");
+        assert_eq!(answer(None), "Loading …");
+        assert_eq!(answer(Some(&Err(()))), "Failed to read dead letters.");
     }
 }

@@ -94,17 +94,18 @@ impl ServiceUpdate {
             self.handlers.iter().filter(|one| find.is_empty() || has(&one.handler) || has(&one.message));
         let (troubled, others): (Vec<_>, Vec<_>) = found.partition(|one| one.is_in_trouble());
         let count = troubled.len() + others.len();
-        let mut handlers = by_name(troubled, TROUBLED_MAX);
-        handlers.extend(by_name(others, BUSIEST_MAX));
+        let mut handlers = in_display_order(troubled, TROUBLED_MAX);
+        handlers.extend(in_display_order(others, BUSIEST_MAX));
         let more_handlers = count - handlers.len();
         let sent = SentUpdate { shared: &self.shared, handlers, more_handlers };
         serde_json::to_string(&sent).expect("texts and numbers are JSON")
     }
 }
 
-/// Takes the first handlers, and sorts them by name: sorted by traffic they would change places with each update.
-fn by_name(mut handlers: Vec<&HandlerFigures>, most: usize) -> Vec<&HandlerFigures> {
+/// Takes the first handlers and puts busy ones above idle ones. Each part is sorted by name, because rows sorted by rate
+/// would change places with every update.
+fn in_display_order(mut handlers: Vec<&HandlerFigures>, most: usize) -> Vec<&HandlerFigures> {
     handlers.truncate(most);
-    handlers.sort_by(|a, b| (&a.handler, &a.message).cmp(&(&b.handler, &b.message)));
+    handlers.sort_by_key(|&one| (one.rate <= 0.0, &one.handler, &one.message));
     handlers
 }

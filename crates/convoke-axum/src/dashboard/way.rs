@@ -32,7 +32,7 @@ where
     let way = async move |State(mediator): State<Mediator>,
                           Query(WantedMessage { id }): Query<WantedMessage>| {
         let Ok(_place) = places.try_acquire() else {
-            let detail = "too many ask this node for the way of a message: try again";
+            let detail = "too many message history requests on this node; try again later";
             return Err(ProblemDetails::new(StatusCode::SERVICE_UNAVAILABLE, detail).retry_after(1));
         };
         let mut runs: Vec<MessageRun> = mediator.runs_of(id).await;

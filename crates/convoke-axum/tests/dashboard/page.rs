@@ -55,9 +55,9 @@ async fn letters_are_replayed_by_keyboard() {
     look(&browser, "well").await;
 
     place(&served.node().mediator(), 3).await;
-    browser.says("answer", "3 messages need you.").await;
+    browser.says("answer", "3 messages were dead-lettered.").await;
     look(&browser, "letters").await;
-    tab_to(&browser, "Look").await;
+    tab_to(&browser, "Inspect").await;
     browser.press(Browser::ENTER).await;
     browser.says("why", "the token").await;
     look(&browser, "token").await;
@@ -70,7 +70,7 @@ async fn letters_are_replayed_by_keyboard() {
     // Enter drops nothing by accident.
     tab_to(&browser, "Drop").await;
     browser.press(Browser::ENTER).await;
-    browser.says("what", "Drop 3 messages of Mails::confirm for good?").await;
+    browser.says("what", "Permanently drop 3 messages of Mails::confirm?").await;
     browser.press(Browser::ENTER).await;
     assert_eq!(browser.run("return document.querySelectorAll('dialog[open], li').length").await, 1);
 
@@ -86,6 +86,31 @@ async fn letters_are_replayed_by_keyboard() {
         Vec::<Value>::new(),
         "nothing is on the console or from elsewhere"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn versions_of_a_message_have_different_labels() {
+    let Some(browser) = Browser::start_or_skip("versions_of_a_message_have_different_labels").await else {
+        return;
+    };
+    let mut shop = Shop::open().await;
+    let served = serve(shop.nodes.remove(0), dashboard()).await;
+    browser.open(&format!("http://{}/dashboard", served.address())).await;
+    browser.says("answer", "All is well.").await;
+    let drawn =
+        "return [...document.querySelectorAll('.flow text')].some(text => text.textContent.endsWith('v1'))";
+    assert_eq!(browser.run(drawn).await, true);
+
+    let labels = async |names: [&str; 2], most: usize| {
+        let call = format!("labels({}, {most})", json!(names));
+        browser.run(&format!("return import('/dashboard/pictures.js').then(({{ labels }}) => {call})")).await
+    };
+    assert_eq!(labels(["ledger.posted.v1", "ledger.posted.v2"], 22).await, json!(["posted.v1", "posted.v2"]));
+    let long = ["shop.order-placed.v1", "shop.order-placed.v2"];
+    assert_eq!(labels(long, 11).await, json!(["order-pl…v1", "order-pl…v2"]));
+    let same_verb = ["orders.created.v1", "users.created.v1"];
+    assert_eq!(labels(same_verb, 22).await, json!(same_verb));
+    assert_eq!(labels(["ticks.v1", "3 others"], 22).await, json!(["ticks.v1", "3 others"]));
 }
 
 const NODES: u64 = 200;

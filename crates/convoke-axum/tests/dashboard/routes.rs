@@ -5,7 +5,7 @@ use std::{
 
 use axum::{Router, body::Body, response::Response};
 use convoke::{
-    App, Context, Failure, Handled, handler,
+    App, Context, Event, Failure, Handled, handler,
     in_process::{InProcess, stores_in_process},
 };
 use convoke_axum::{ServeConfig, dashboard, serve_node};
@@ -13,11 +13,12 @@ use convoke_testing::eventually;
 use futures_util::future::join_all;
 use http::{Request, StatusCode, header::AUTHORIZATION};
 use http_body_util::BodyExt;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::{net::TcpListener, time::timeout};
 use tower::ServiceExt;
 
-use crate::shop::{ERROR, OrderPlaced, PASSWORD, Shop, TOKEN, node_among, place, router, with_token};
+use crate::shop::{ERROR, Mails, OrderPlaced, PASSWORD, Shop, TOKEN, node_among, place, router, with_token};
 
 async fn ask(router: &Router, method: &str, path: &str, token: Option<&str>, body: &Value) -> Response {
     let request = Request::builder().method(method).uri(path).header("content-type", "application/json");
@@ -62,7 +63,7 @@ async fn update(router: &Router, find: &str, holds: impl Fn(&Value) -> bool) -> 
 }
 
 fn needs_somebody(update: &Value) -> bool {
-    update["status"]["text"] == "3 messages need you."
+    update["status"]["text"] == "3 messages were dead-lettered."
 }
 
 #[tokio::test]
@@ -151,8 +152,8 @@ async fn all_is_well_only_when_the_health_of_each_node_says_so() {
     let node =
         App::new("shop").node("node1").health_check("printer", is_away).start().await.expect("it starts");
     let router = router(node.mediator(), dashboard());
-    let update = update(&router, "", |update| update["status"]["text"] != "Looking …").await;
-    assert_eq!(update["status"]["text"], "node1 waits for printer.");
+    let update = update(&router, "", |update| update["status"]["text"] != "Loading …").await;
+    assert_eq!(update["status"]["text"], "node1 is waiting for printer.");
     assert!(!update.to_string().contains("10.0.0.7"), "{update}");
 }
 
@@ -164,6 +165,55 @@ async fn handlers_are_found_by_a_part_of_their_name_or_message() {
         let update = update(&router, find, |_| true).await;
         assert_eq!(update["handlers"].as_array().map(Vec::len), Some(count), "{find}");
     }
+}
+
+fn column<'a>(rows: &'a Value, key: &str) -> Vec<&'a str> {
+    rows.as_array().expect("a list").iter().map(|row| row[key].as_str().expect("a string")).collect()
+}
+
+#[tokio::test]
+async fn internal_handlers_are_hidden_unless_they_are_in_trouble() {
+    #[derive(Debug, Clone, Serialize, Deserialize, Event)]
+    #[event(name = "shop.paid.v1", key = order)]
+    struct Paid {
+        order: String,
+        receipt: String,
+    }
+    let app = App::new("shop").service(Mails::default()).awaits::<Paid>();
+    let node = app.on(InProcess::new(), stores_in_process()).start().await.expect("it starts");
+    let router = router(node.mediator(), dashboard());
+    let healthy = update(&router, "", |update| update["figures"]["nodes"] == 1).await;
+    assert_eq!(column(&healthy["handlers"], "handler"), ["Mails::confirm"]);
+    assert_eq!(column(&healthy["flow"]["events"], "name"), ["shop.order-placed.v1"]);
+    assert_eq!(healthy["more_handlers"], 0);
+
+    // An awaited event above 64 KiB is dead-lettered.
+    let oversized = Paid { order: "1".to_owned(), receipt: "x".repeat(100_000) };
+    node.mediator().publish(oversized).await.expect("it is stored");
+    let troubled = update(&router, "", |update| update["handlers"][0]["dead"] == 1).await;
+    assert_eq!(column(&troubled["handlers"], "handler"), ["Waits::shop.paid.v1", "Mails::confirm"]);
+}
+
+#[tokio::test]
+async fn busy_handlers_are_listed_above_idle_ones() {
+    #[derive(Debug, Clone, Serialize, Deserialize, Event)]
+    #[event(name = "shop.closed.v1")]
+    struct Closed;
+    #[handler]
+    async fn archive(_: Closed) -> Handled {
+        Ok(())
+    }
+    #[handler]
+    async fn pack(_: OrderPlaced) -> Handled {
+        Ok(())
+    }
+    let node = App::new("shop").function(archive).function(pack).start().await.expect("it starts");
+    let router = router(node.mediator(), dashboard());
+    let idle = update(&router, "", |update| update["figures"]["nodes"] == 1).await;
+    assert_eq!(column(&idle["handlers"], "handler"), ["archive", "pack"]);
+    place(&node.mediator(), 3).await;
+    let busy = update(&router, "", |update| update["figures"]["rate"].as_f64() > Some(0.0)).await;
+    assert_eq!(column(&busy["handlers"], "handler"), ["pack", "archive"]);
 }
 
 #[tokio::test]

@@ -15,7 +15,7 @@ const asked = dialog => new Promise(told => {
 
 async function askForToken(wrong) {
   const field = $("ask").querySelector("input");
-  $("why").textContent = wrong ? "That was not the token of this dashboard" : "Letters need the token of this dashboard";
+  $("why").textContent = wrong ? "Wrong token. Enter the token for this dashboard" : "To access dead letters, enter the token for this dashboard";
   field.value = "";
   return await asked($("ask")) ? field.value : undefined;
 }
@@ -23,7 +23,7 @@ async function askForToken(wrong) {
 async function call(path, body) {
   for (let wrong = false; ; wrong = true) {
     token ??= await askForToken(wrong);
-    if (!token) throw new Error("Nothing was done: it needs the token.");
+    if (!token) throw new Error("Cancelled: this action requires the token.");
     const headers = { authorization: `Bearer ${token}`, ...body && { "content-type": "application/json" } };
     const answer = await fetch(`dashboard/letters${path}`, { method: body ? "POST" : "GET", headers, body: body && JSON.stringify(body) });
     if (answer.status !== 401) {
@@ -48,14 +48,14 @@ async function settle({ first, last, count, per_node }, path, done, say) {
     next = result.next;
     if (next) say(`${settled.toLocaleString("en")} of ${messages(count)} ${done}.`);
   }
-  return `${messages(settled)} ${done}.${refused ? ` The broker refused ${refused}: the log says why.` : ""}`
+  return `${messages(settled)} ${done}.${refused ? ` The broker rejected ${refused}. Check the log for the cause.` : ""}`
     + (waiting ? ` Waiting for a node that is not running: ${messages(waiting)}.` : "")
     + (waiting && per_node ? " If that node is gone for good, choose Replay here." : "");
 }
 
-const Letter = ({ letter }) => html`<article><p>${letter.errors.join(": ") || "No error is known."}</p>
+const Letter = ({ letter }) => html`<article><p>${letter.errors.join(": ") || "No error was recorded."}</p>
   <small>${letter.message}, on ${letter.node}, ${letter.attempts} ${letter.attempts === 1 ? "attempt" : "attempts"}</small>
-  <pre tabindex="0" aria-label="Content">${typeof letter.content === "string" ? letter.content : JSON.stringify(letter.content, null, 2)}</pre></article>`;
+  <pre tabindex="0" aria-label="Payload">${typeof letter.content === "string" ? letter.content : JSON.stringify(letter.content, null, 2)}</pre></article>`;
 
 function Group({ group, canReplay, act }) {
   const [letters, show] = useState(), error = useRef(), who = group.handler || "no handler";
@@ -67,15 +67,15 @@ function Group({ group, canReplay, act }) {
   const replay = say => settle(group, "/replay", "replayed", say);
   const replayHere = say => settle(group, "/replay-here", "replayed", say);
   const drop = async say => {
-    $("what").textContent = `Drop ${messages(group.count)} of ${who} for good?`;
+    $("what").textContent = `Permanently drop ${messages(group.count)} of ${who}?`;
     return await asked($("sure")) ? settle(group, "/drop", "dropped", say) : "";
   };
   const button = (name, deed) => html`<button aria-label="${name} ${messages(group.count)} of ${who}" onClick=${() => act(deed)}
     aria-expanded=${deed === look ? !!letters : undefined}>${name}</button>`;
   return html`<li><p><span class="alarm">${group.count.toLocaleString("en")} × ${who}</span> ${!letters && error.current}
       <small>${group.message}, first ${ago(group.since_unix_ms)} ago, on ${group.on}</small></p>
-    ${canReplay && html`<div>${button("Look", look)}${button("Replay", replay)}${group.per_node && button("Replay here", replayHere)}${button("Drop", drop)}</div>`}
-    ${letters && html`<section aria-label="Letters">${letters.map(letter => html`<${Letter} key=${letter.number} letter=${letter} />`)}
+    ${canReplay && html`<div>${button("Inspect", look)}${button("Replay", replay)}${group.per_node && button("Replay here", replayHere)}${button("Drop", drop)}</div>`}
+    ${letters && html`<section aria-label="Dead letters">${letters.map(letter => html`<${Letter} key=${letter.number} letter=${letter} />`)}
       ${group.count > letters.length && html`<small>and ${messages(group.count - letters.length)} more</small>`}</section>`}</li>`;
 }
 

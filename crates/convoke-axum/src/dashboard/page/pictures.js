@@ -24,8 +24,18 @@ export function Spark({ of }) {
 export const Figure = ({ name, value, unit, of }) => html`<div>
   <dt>${name}</dt><dd>${value == null ? "–" : round(value)}<small>${value == null ? "" : unit}</small><${Spark} of=${of} /></dd></div>`;
 
-const short = name => name.split(".").slice(1, -1).join(".") || name;
-const cut = (name, most) => name.length > most ? name.slice(0, most - 1) + "…" : name;
+const VERSION = /\.v\d+$/;
+
+/** Labels for messages: `ledger.posted.v2` becomes `posted.v2`, unless another message would get the same label. */
+export function labels(names, most) {
+  const short = name => name.replace(VERSION, "").includes(".") ? name.slice(name.indexOf(".") + 1) : name;
+  const cut = name => {
+    const version = name.match(VERSION)?.[0].slice(1) ?? "";
+    return name.length > most ? `${name.slice(0, Math.max(1, most - 1 - version.length))}…${version}` : name;
+  };
+  return names.map(name => cut(names.some(other => other !== name && short(other) === short(name)) ? name : short(name)));
+}
+
 const cutFront = (name, most) => name.length > most ? "…" + name.slice(1 - most) : name;
 
 const WIDEST = 14;
@@ -36,7 +46,8 @@ export function Flow({ nodes, requests, events, width }) {
   const rows = Math.max(requests.length, nodes.length, events.length);
   const place = (list, i) => (rows - list.length) * row / 2 + i * row + row / 2;
   const room = names => 18 + 7.4 * Math.max(6, ...names.map(name => Math.min(name.length, most)));
-  const left = room(requests.map(m => short(m.name))), right = width - room(events.map(m => short(m.name)));
+  const names = list => labels(list.map(m => m.name), most);
+  const left = room(names(requests)), right = width - room(names(events));
   const gap = room(nodes.map(n => n.name)) / 2 + 6;
   const middle = !requests.length ? gap : !events.length ? width - gap : (left + right) / 2; // a side without messages takes no place
   const busiest = Math.max(...[...requests, ...events].flatMap(m => m.rates)), scale = Math.min(1 / 2.4, WIDEST / Math.sqrt(busiest || 1));
@@ -45,8 +56,8 @@ export function Flow({ nodes, requests, events, width }) {
   const ends = (x, list) => list.map((_, i) => html`<circle cx=${x} cy=${place(list, i)} r="3" />`);
   const label = (x, y, name, note, anchor) => html`<text x=${x} y=${note ? y - 8 : y} text-anchor=${anchor}>${name}</text>
     <text class="note" x=${x} y=${y + 9} text-anchor=${anchor}>${note}</text>`;
-  const message = (list, x, anchor) => list.map((m, i) => label(x, place(list, i), cut(short(m.name), most), `${round(m.rate)}/s`, anchor));
-  const note = node => node.silent ? "does not answer" : node.leads ? "leads" : node.started_unix_ms ? `up ${ago(node.started_unix_ms)}` : "";
+  const message = (list, x, anchor) => names(list).map((name, i) => label(x, place(list, i), name, `${round(list[i].rate)}/s`, anchor));
+  const note = node => node.silent ? "not responding" : node.leads ? "leader" : node.started_unix_ms ? `up ${ago(node.started_unix_ms)}` : "";
   return html`<svg class="flow" viewBox="0 0 ${width} ${rows * row}" role="img"
       aria-label="${requests.length} requests, ${nodes.length} nodes, ${events.length} events">
     ${requests.map((m, i) => m.rates.map((rate, n) =>
