@@ -256,7 +256,7 @@ def send_errors() -> dict[str, tuple[str, str, int]]:
     for variant in variants("SendError", core):
         code = codes.get(variant, "your own")
         # The codes without a status of their own share the helper that builds a 503.
-        status = statuses.get(code) or find(rf'\w+\("{code}".*?StatusCode::(\w+), code,', http)
+        status = statuses.get(code) or find(rf'\w+\(\s*"{code}".*?StatusCode::(\w+), code,', http)
         found[variant] = (code, executed(core)[variant], HTTPStatus[status].value)
     return found
 

@@ -51,7 +51,7 @@ start() {
 until_up() {
     local tries
     for ((tries = 0; tries < 300; tries++)); do
-        kill -0 "$3" 2>/dev/null || die "$1 ended at its start"
+        kill -0 "$3" 2>/dev/null || die "$1 exited at startup"
         if answers "$2"; then return; fi
         sleep 0.1
     done
@@ -84,10 +84,10 @@ cat <<'TEXT'
 
 Three nodes are up: http://127.0.0.1:5001  http://127.0.0.1:5002  http://127.0.0.1:5003
 
-Place an order on one node, handled by one of the three:
+Place an order. Any of the three nodes may handle it:
   curl -i http://127.0.0.1:5001/orders -H 'content-type: application/json' -H 'idempotency-key: demo-1' \
     -d '{"customerId":"CUST-001","items":[{"productId":"PROD-001","productName":"Laptop","quantity":1,"unitPrice":999.99}]}'
-Read it from another one, and ship it at the third (put the orderId in):
+Read it from the second node and ship it through the third (replace ORDER_ID):
   curl http://127.0.0.1:5002/orders/ORDER_ID
   curl -X POST http://127.0.0.1:5003/orders/ORDER_ID/ship
 The events every node received:

@@ -14,6 +14,6 @@ fuzz_target!(|text: &str| {
         let _ = format!("{config:?}");
     }
     if let Err(error) = Settings::from_toml(text, "fuzz.toml", []) {
-        assert!(error.starts_with("the configuration fuzz.toml cannot be used: "), "{error}");
+        assert!(error.starts_with("invalid configuration fuzz.toml: "), "{error}");
     }
 });

@@ -20,10 +20,11 @@ where
 }
 
 async fn not_found(uri: Uri) -> ProblemDetails {
-    ProblemDetails::new(StatusCode::NOT_FOUND, format!("there is nothing at {}", uri.path()))
+    ProblemDetails::new(StatusCode::NOT_FOUND, format!("no route matches {}", uri.path()))
 }
 
 async fn method_not_allowed(method: Method, uri: Uri) -> ProblemDetails {
-    let detail = format!("{} does not take {method}: the Allow header says what it takes", uri.path());
+    let detail =
+        format!("{} does not support {method}; see the Allow header for the supported methods", uri.path());
     ProblemDetails::new(StatusCode::METHOD_NOT_ALLOWED, detail)
 }

@@ -17,7 +17,7 @@ const SECRET_BYTES_MIN: usize = 32;
 fn guard(secret: &str) -> Result<Bearer, GuardError> {
     if secret.len() < SECRET_BYTES_MIN {
         return Err(GuardError(
-            "the nodes' shared secret has at least 32 characters: make one with `openssl rand -hex 32`",
+            "the nodes' shared secret must have at least 32 characters; generate one with `openssl rand -hex 32`",
         ));
     }
     bearer([secret])

@@ -125,7 +125,7 @@ impl LoggedProblems {
         let problem = health.dependencies.iter().any(|dependency| dependency.problem.is_some());
         let text = if problem && !health.stopping { health.to_string() } else { String::new() };
         if self.is_due(&text) {
-            warn!(health = %redacted(&text), "something that the node depends on is not well");
+            warn!(health = %redacted(&text), "a dependency of this node is unhealthy");
         }
     }
 

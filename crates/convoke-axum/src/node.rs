@@ -119,7 +119,7 @@ impl fmt::Display for StopReport {
         let aborted = self.http.aborted;
         write!(
             f,
-            "finished {finished}, handed back {handed_back}, lost {lost}, left in the outbox {waiting}; HTTP requests cut off: {aborted}"
+            "finished {finished}, requeued {handed_back}, lost {lost}, left in the outbox {waiting}; HTTP requests aborted: {aborted}"
         )
     }
 }

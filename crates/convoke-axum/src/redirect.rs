@@ -7,8 +7,8 @@ use http::header::LOCATION;
 use crate::ProblemDetails;
 
 /// What a redirected client reads. `curl -L` sends a token to the same host and port alone.
-const ADVICE: &str = "this node does not lead: follow the redirect, with curl by `-L`, and with a token by \
-    `--location-trusted`\n";
+const ADVICE: &str = "this node is not the leader; follow the redirect (curl needs `-L`, or `--location-trusted` with a \
+ token)\n";
 /// Seconds after which a leader may be there: an election takes less.
 const RETRY_AFTER_SECONDS: u64 = 1;
 
@@ -45,7 +45,7 @@ pub fn redirect_to_leader(leadership: &Leadership, request: &Request) -> Option<
         Leadership::NoLeader => None,
     };
     let Some(leader) = leader else {
-        let text = "no node leads at the moment: try again when a majority of them runs";
+        let text = "the cluster has no leader; try again when a majority of the nodes is running";
         let problem = ProblemDetails::new(StatusCode::SERVICE_UNAVAILABLE, text).executed(Executed::No);
         return Some(problem.retry_after(RETRY_AFTER_SECONDS).into_response());
     };

@@ -159,7 +159,7 @@ async fn accept_all(
         if connections.places().are_taken() {
             // Whoever it is that goes.
             if let Some(closed) = full.count() {
-                tracing::warn!(closed, "too many connections, closing one for each new one");
+                tracing::warn!(closed, "too many connections; evicting one for each new connection");
             }
         }
         let accepted = AcceptedConnection { stream, peer, arrival, stage: stage.subscribe() };

@@ -48,7 +48,7 @@ where
                     tokio::spawn(async move {
                         match upgrade.await {
                             Ok(stream) => serve(Upgraded { stream: TokioIo::new(stream), peer }).await,
-                            Err(error) => tracing::debug!(%error, protocol, "an upgrade came to nothing"),
+                            Err(error) => tracing::debug!(%error, protocol, "a connection upgrade failed"),
                         }
                     });
                     answer(StatusCode::SWITCHING_PROTOCOLS, protocol)

@@ -25,7 +25,7 @@ pub(crate) async fn propose<A: DeserializeOwned>(
     let answer = codec::decode(&applied.answer).ok_or_else(|| {
         Error::new(
             ErrorKind::Forgotten,
-            "it was applied by another version, whose answer cannot be read here",
+            "the command was applied by another version, and this node cannot decode its result",
         )
     })?;
     Ok((answer, applied.term))

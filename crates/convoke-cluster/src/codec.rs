@@ -49,13 +49,13 @@ pub(crate) fn read_record<T: DeserializeOwned>(from: &mut dyn Read, bytes_max: u
     from.read_exact(&mut len)?;
     let len = u32::from_le_bytes(len);
     if len as usize > bytes_max {
-        return Err(damaged(format!("a record of {len} bytes, and {bytes_max} are the most there can be")));
+        return Err(damaged(format!("a record has {len} bytes, and the limit is {bytes_max}")));
     }
     let mut bytes = Vec::new();
     if from.take(u64::from(len)).read_to_end(&mut bytes)? < len as usize {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    whole(&bytes).ok_or_else(|| damaged("a record that cannot be read"))
+    whole(&bytes).ok_or_else(|| damaged("failed to decode a record"))
 }
 
 /// Writes the number of records that follow.
@@ -69,7 +69,7 @@ pub(crate) fn read_count(from: &mut dyn Read, max: u64) -> io::Result<u64> {
     from.read_exact(&mut count)?;
     let count = u64::from_le_bytes(count);
     if count > max {
-        return Err(damaged(format!("{count} records, and {max} are the most there can be")));
+        return Err(damaged(format!("found {count} records, and the limit is {max}")));
     }
     Ok(count)
 }

@@ -67,15 +67,18 @@ impl Error {
     }
 
     pub(crate) fn no_leader() -> Self {
-        Self::new(ErrorKind::NoLeader, "no leader was found in time: is a majority of the members up?")
+        Self::new(
+            ErrorKind::NoLeader,
+            "timed out waiting for a leader; check that a majority of the members is running",
+        )
     }
 
     pub(crate) fn no_quorum() -> Self {
-        Self::new(ErrorKind::NoQuorum, "the leader did not hear from a majority in time")
+        Self::new(ErrorKind::NoQuorum, "the leader did not reach a majority in time")
     }
 
     pub(crate) fn not_leader() -> Self {
-        Self::new(ErrorKind::NotLeader, "this node does not lead")
+        Self::new(ErrorKind::NotLeader, "this node is not the leader")
     }
 
     /// An error because what this node must have applied before it may answer did not arrive in time.
@@ -84,15 +87,18 @@ impl Error {
     }
 
     pub(crate) fn timed_out() -> Self {
-        Self::new(ErrorKind::TimedOut, "no answer in time: it may have been done")
+        Self::new(ErrorKind::TimedOut, "timed out; the operation may have been applied")
     }
 
     pub(crate) fn forgotten() -> Self {
-        Self::new(ErrorKind::Forgotten, "it came so late that whether it was done is no longer known")
+        Self::new(
+            ErrorKind::Forgotten,
+            "the command arrived too late to determine whether it was already applied",
+        )
     }
 
     pub(crate) fn too_large(bytes: u64, bytes_max: u64) -> Self {
-        let message = format!("{bytes} bytes are more than the {bytes_max} that one entry of the log takes");
+        let message = format!("the command has {bytes} bytes, and the limit for a log entry is {bytes_max}");
         Self::new(ErrorKind::TooLarge { bytes, bytes_max }, message)
     }
 
@@ -105,8 +111,8 @@ impl Error {
     }
 
     pub(crate) fn removed() -> Self {
-        let message = "this node was removed from the cluster: to take part again, add it as a new member with \
-                       `add_learner`, and start it with `join` and an empty folder";
+        let message = "this node was removed from the cluster; to rejoin, add it as a new member with `add_learner`, and \
+         start it with `join` and an empty directory";
         Self::new(ErrorKind::Removed, message)
     }
 
@@ -115,15 +121,21 @@ impl Error {
     }
 
     pub(crate) fn held(lock: &str) -> Self {
-        Self::new(ErrorKind::Held, format!("somebody else held the lock {lock:?} all the time"))
+        Self::new(
+            ErrorKind::Held,
+            format!("timed out waiting for the lock {lock:?}, which has another holder"),
+        )
     }
 
     pub(crate) fn lost(lock: &str) -> Self {
-        Self::new(ErrorKind::Lost, format!("the lock {lock:?} is no longer held: its lease ended"))
+        Self::new(ErrorKind::Lost, format!("the lock {lock:?} is no longer held: its lease expired"))
     }
 
     pub(crate) fn fenced(newest: u64) -> Self {
-        Self::new(ErrorKind::Fenced { newest }, format!("somebody came before with the newer fence {newest}"))
+        Self::new(
+            ErrorKind::Fenced { newest },
+            format!("the fencing token is stale; the newest token is {newest}"),
+        )
     }
 
     pub(crate) fn unavailable(message: impl Into<String>) -> Self {

@@ -18,7 +18,7 @@ pub struct Secret(Arc<[u8]>);
 
 /// The error returned for a secret that is too short.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a cluster's secret has {bytes} bytes, at least {} are needed", Secret::BYTES_MIN)]
+#[error("the cluster secret has {bytes} bytes, but needs at least {}", Secret::BYTES_MIN)]
 pub struct ShortSecret {
     bytes: usize,
 }
@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn a_short_secret_is_refused_and_a_secret_is_never_printed() {
         let error = Secret::new("fifteen bytes..").expect_err("one byte is missing");
-        assert_eq!(error.to_string(), "a cluster's secret has 15 bytes, at least 16 are needed");
+        assert_eq!(error.to_string(), "the cluster secret has 15 bytes, but needs at least 16");
         let secret: Secret = serde_json_free("a secret of some length");
         assert_eq!(format!("{secret:?}"), "Secret(***)");
     }

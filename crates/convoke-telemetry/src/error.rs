@@ -7,7 +7,9 @@ use tracing_subscriber::{filter::ParseError, util::TryInitError};
 #[non_exhaustive]
 pub enum Error {
     /// The log filter is malformed.
-    #[error("{filter:?} is no log filter ({source}): write it like `info` or `warn,convoke_cluster=debug`")]
+    #[error(
+        "invalid log filter {filter:?} ({source}); use a filter such as `info` or `warn,convoke_cluster=debug`"
+    )]
     LogFilter {
         /// The filter.
         filter: String,
@@ -15,12 +17,14 @@ pub enum Error {
         source: ParseError,
     },
     /// The process already has a logger. Start telemetry only once, and install no other logger.
-    #[error("this process has a logger already: start telemetry once, and no other logger")]
+    #[error("this process already has a logger; start telemetry only once, and install no other logger")]
     LoggerTaken(#[source] TryInitError),
     /// The exporter for traces and metrics could not be created.
-    #[error("traces and metrics cannot be sent ({0}): look at the variables `OTEL_EXPORTER_OTLP_*`")]
+    #[error(
+        "failed to set up the export of traces and metrics ({0}); check the `OTEL_EXPORTER_OTLP_*` variables"
+    )]
     Exporter(#[from] ExporterBuildError),
     /// The metrics cannot be collected.
-    #[error("the metrics of this process cannot be collected: {0}")]
+    #[error("failed to set up metrics collection: {0}")]
     Metrics(#[from] OTelSdkError),
 }

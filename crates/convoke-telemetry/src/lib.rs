@@ -74,7 +74,7 @@ impl Telemetry {
         let meters = tokio::task::spawn_blocking(move || meters.shutdown());
         for stopped in [traces, meters] {
             if let Ok(Err(error)) = stopped.await {
-                tracing::warn!(%error, "the last traces or metrics were not sent");
+                tracing::warn!(%error, "failed to flush the last traces or metrics");
             }
         }
     }
@@ -84,7 +84,7 @@ fn metrics(registry: &Registry) -> Response {
     match TextEncoder::new().encode_to_string(&registry.gather()) {
         Ok(text) => ([(CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
         Err(error) => {
-            tracing::error!(%error, "the metrics cannot be written");
+            tracing::error!(%error, "failed to encode metrics");
             StatusCode::INTERNAL_SERVER_ERROR.into_response()
         }
     }

@@ -15,7 +15,7 @@ async fn metrics(router: Router) -> String {
 #[tokio::test]
 async fn what_is_measured_stands_in_the_route_with_its_labels() {
     let wrong = convoke_telemetry::Config::new("test").log_filter("a=b=c").start().expect_err("no filter");
-    assert!(wrong.to_string().contains("is no log filter"), "{wrong}");
+    assert!(wrong.to_string().contains("invalid log filter"), "{wrong}");
     let telemetry = convoke_telemetry::start("test").expect("it can be set up");
     let counter =
         opentelemetry::global::meter("test").u64_counter("things").with_description("how many").build();
@@ -24,7 +24,7 @@ async fn what_is_measured_stands_in_the_route_with_its_labels() {
     assert!(text.contains("# HELP things_total how many\n"), "{text}");
     assert!(text.contains("things_total{kind=\"small\"} 2\n"), "{text}");
     let twice = convoke_telemetry::start("test").expect_err("once for each process");
-    assert!(twice.to_string().contains("start telemetry once"), "{twice}");
+    assert!(twice.to_string().contains("start telemetry only once"), "{twice}");
     counter.add(1, &[KeyValue::new("kind", "small")]);
     assert!(metrics(telemetry.metrics_route()).await.contains("things_total{kind=\"small\"} 3\n"));
     telemetry.stop().await;

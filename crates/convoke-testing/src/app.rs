@@ -131,7 +131,7 @@ impl TestApp {
                 (SETTLE_TIMEOUT_UNDER_FAULTS, timeout(SETTLE_TIMEOUT_UNDER_FAULTS, settled).await)
             }
         };
-        assert!(rests.is_ok(), "the app does not come to rest within {limit:?}");
+        assert!(rests.is_ok(), "the app did not become idle within {limit:?}");
     }
 
     /// Lists the faults injected so far, in order.

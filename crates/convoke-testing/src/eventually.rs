@@ -97,7 +97,7 @@ where
     async move {
         let deadline = Instant::now() + within;
         let mut pause = PAUSE_MIN;
-        let mut last = "no answer".to_owned();
+        let mut last = "no result".to_owned();
         loop {
             match timeout_at(deadline, ask()).await.map(Condition::holds) {
                 Ok(Ok(value)) => return value,
@@ -105,7 +105,7 @@ where
                 Err(_) => {}
             }
             if Instant::now() + pause > deadline {
-                panic!("{place}: not within {within:?}: {reason}; last answer: {last}");
+                panic!("{place}: timed out after {within:?}: {reason}; last result: {last}");
             }
             sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);

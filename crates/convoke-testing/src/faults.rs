@@ -61,9 +61,10 @@ impl Faults {
     #[must_use]
     pub fn seeded() -> Self {
         let seed = match env::var(SEED_VARIABLE) {
-            Ok(text) => {
-                text.trim().parse().unwrap_or_else(|_| panic!("{SEED_VARIABLE} is a number, not {text:?}"))
-            }
+            Ok(text) => text
+                .trim()
+                .parse()
+                .unwrap_or_else(|_| panic!("{SEED_VARIABLE} must be a number, not {text:?}")),
             Err(_) => dice::new_seed(),
         };
         Self::from_seed(seed)
@@ -161,6 +162,6 @@ impl Faults {
 
 #[track_caller]
 fn checked(chance: f64) -> f64 {
-    assert!((0.0..=1.0).contains(&chance), "a chance is from 0 to 1, not {chance}");
+    assert!((0.0..=1.0).contains(&chance), "a probability must be from 0 to 1, not {chance}");
     chance
 }

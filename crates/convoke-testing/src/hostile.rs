@@ -83,7 +83,9 @@ impl HostileRequests {
         let mut statuses = BTreeSet::new();
         while let Some(done) = requests.join_next().await {
             let (answered, request) = done.expect("no panic");
-            let status = answered.unwrap_or_else(|_| panic!("neither answered nor closed: {request:?}"));
+            let status = answered.unwrap_or_else(|_| {
+                panic!("the server neither responded nor closed the connection: {request:?}")
+            });
             let fits = status.is_none_or(|status| status < 500 || [503, 507].contains(&status));
             assert!(fits, "{status:?} for {request:?}");
             statuses.insert(status);

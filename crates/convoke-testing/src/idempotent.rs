@@ -78,7 +78,11 @@ where
     W: 'static,
     M: Message,
 {
-    assert!(M::Kind::KIND != MessageKind::Query, "`{}` is a query: it has no effects to repeat", M::NAME);
+    assert!(
+        M::Kind::KIND != MessageKind::Query,
+        "`{}` is a query, so it has no side effects to check",
+        M::NAME
+    );
     // A thread of its own: the caller's may have a runtime already.
     let found = thread::scope(|scope| {
         let name = thread::current().name().unwrap_or("assert_idempotent").to_owned();
@@ -122,12 +126,12 @@ fn try_all<W: 'static, M: Message>(subject: &Subject<W>, message: &M) -> Result<
 
 fn report(name: &str, found: &[(RunTrial, Vec<String>, String)]) -> String {
     let places: Vec<_> = found.iter().map(|(trial, calls, _)| place(*trial, calls)).collect();
-    let mut text = format!("`{name}` is not idempotent: what it leaves behind differs {}\n", places[0]);
+    let mut text = format!("`{name}` is not idempotent: its side effects differ {}\n", places[0]);
     let (trial, calls, diff) = &found[0];
     if matches!(trial, RunTrial::Death(_)) {
-        let _ = writeln!(text, "calls of the life that ended there: {}", calls.join(", "));
+        let _ = writeln!(text, "calls before the crash: {}", calls.join(", "));
     }
-    let _ = write!(text, "- in a run without that\n+ in this run\n\n{diff}");
+    let _ = write!(text, "- in the baseline run\n+ in this run\n\n{diff}");
     if found.len() > 1 {
         let _ = write!(text, "\nIt differs in {} runs: {}", found.len(), places.join("; "));
     }
@@ -136,11 +140,11 @@ fn report(name: &str, found: &[(RunTrial, Vec<String>, String)]) -> String {
 
 fn place(trial: RunTrial, calls: &[String]) -> String {
     match trial {
-        RunTrial::Plain => "in nothing".to_owned(),
+        RunTrial::Plain => "without any fault".to_owned(),
         RunTrial::Twice => "when it is delivered twice".to_owned(),
         RunTrial::Death(point) => {
             let call = calls.get(point.call - 1).map_or("unknown", |call| call);
-            format!("when the node dies {point}, `{call}`")
+            format!("when the node crashes {point}, `{call}`")
         }
     }
 }

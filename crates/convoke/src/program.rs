@@ -139,7 +139,11 @@ impl Program {
         let on_redis = settings.redis.is_some();
         let node = connected(app, settings).await?.start().await.map_err(|error| {
             let lacks_redis = !on_redis && error.to_string().contains(type_name::<Connection>());
-            if lacks_redis { Error::start(format!("{error}\nREDIS_URL says where Redis is")) } else { error }
+            if lacks_redis {
+                Error::start(format!("{error}\nSet REDIS_URL to the address of Redis"))
+            } else {
+                error
+            }
         })?;
         let router = routes.merge(dashboard).merge(health_routes(version)).merge(telemetry.metrics_route());
         let router = fallbacks(router).with_state(node.mediator());
@@ -147,7 +151,7 @@ impl Program {
         let stop = signal(); // before the log line, whose reader may send one
         info!(node = served.node().id(), "{service} serves HTTP on http://{}", served.address());
         let report = served.run_until(stop).await?;
-        info!("{service} ended: {report}");
+        info!("{service} stopped: {report}");
         Ok(())
     }
 }
@@ -170,7 +174,7 @@ fn warn_of_unread_variables() {
     for (name, _) in env::vars_os() {
         let name = name.to_string_lossy();
         if name.starts_with("CONVOKE_") && !Settings::VARIABLES.contains(&&*name) {
-            warn!("nothing reads the variable {name}");
+            warn!("ignoring the unknown environment variable {name}");
         }
     }
 }
@@ -208,7 +212,9 @@ async fn connected(mut app: App, settings: Settings) -> Result<App, Error> {
         app = app.transport(transport);
     }
     if !app.has_transport() {
-        warn!("messages stay in this process, and end with it: NATS_URL makes it one node of many");
+        warn!(
+            "running without a broker: messages stay in this process and are lost when it exits; set NATS_URL to run several nodes"
+        );
     }
     if let Some(config) = redis {
         let stores = convoke_redis::Stores::connect_with(config).await.map_err(start_error)?;

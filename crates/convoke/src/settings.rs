@@ -106,7 +106,7 @@ impl Settings {
         let variables = Variables(&variable);
         let file = variables.path("CONVOKE_CONFIG");
         let source = file.as_ref().map_or_else(String::new, |file| format!(" {}", file.display()));
-        let unusable = |why: String| format!("the configuration{source} cannot be used: {why}");
+        let unusable = |why: String| format!("invalid configuration{source}: {why}");
         let file = file.map_or_else(|| Ok(String::new()), read)?;
         let mut figment = Figment::from(Serialized::defaults(config_file::toml(&file).map_err(unusable)?));
         for (name, key) in [
@@ -163,7 +163,7 @@ impl Settings {
             let redis = self
                 .redis
                 .as_mut()
-                .ok_or("a certificate authority for Redis needs a server: set REDIS_URL as well")?;
+                .ok_or("a Redis certificate authority is set without a server; set REDIS_URL as well")?;
             redis.tls_ca = Some(ca);
         }
         Ok(())
@@ -189,7 +189,7 @@ impl Variables<'_> {
 
     fn text(&self, name: &str) -> Result<Option<String>, String> {
         let value = (self.0)(name).filter(|value| !value.is_empty());
-        value.map(OsString::into_string).transpose().map_err(|_| format!("{name} is not in UTF-8"))
+        value.map(OsString::into_string).transpose().map_err(|_| format!("{name} is not valid UTF-8"))
     }
 
     fn profile(&self) -> Result<Option<Profile>, String> {
@@ -211,7 +211,7 @@ impl Variables<'_> {
                     .to_owned())
             }
             (Some(_), ..) => {
-                Err("NATS takes a credentials file or a user with a password: give one of them".to_owned())
+                Err("NATS takes either a credentials file or a user and password; set only one".to_owned())
             }
         }
     }
@@ -219,7 +219,7 @@ impl Variables<'_> {
 
 fn read(path: PathBuf) -> Result<String, String> {
     std::fs::read_to_string(&path)
-        .map_err(|error| format!("the configuration file {} cannot be read: {error}", path.display()))
+        .map_err(|error| format!("failed to read the configuration file {}: {error}", path.display()))
 }
 
 #[cfg(test)]

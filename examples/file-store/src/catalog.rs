@@ -76,7 +76,7 @@ impl Catalog {
         let (found, is_fresh) = match get.clone().linearizable().timeout(FRESH_WITHIN).await {
             Ok(found) => (found, true),
             Err(error) => {
-                tracing::debug!(%error, "no majority confirms what this node knows");
+                tracing::debug!(%error, "failed to confirm this node's catalog with a majority");
                 (get.eventual().await?, false)
             }
         };
@@ -158,7 +158,8 @@ fn id_of(key: &[u8]) -> Option<String> {
 }
 
 fn listed(id: String, value: &Value) -> Result<ListedFile, BoxError> {
-    let record = serde_json::from_slice(&value.bytes)
-        .map_err(|error| format!("the record of {id:?} is of another version of this program: {error}"))?;
+    let record = serde_json::from_slice(&value.bytes).map_err(|error| {
+        format!("the record of {id:?} was written by another version of this program: {error}")
+    })?;
     Ok(ListedFile { id, record, remaining: value.remaining })
 }

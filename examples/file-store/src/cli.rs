@@ -8,13 +8,13 @@ use convoke_telemetry::LogFormat;
 #[derive(Debug, Clone, Parser)]
 #[command(name = "file-store", version)]
 pub struct Args {
-    /// Where this node is reached, as it stands in `--peers`.
+    /// This node's address, as listed in `--peers`.
     #[arg(long, alias = "urls", value_name = "HOST:PORT", default_value = "127.0.0.1:3262", value_parser = address)]
     pub listen: String,
-    /// The folder of this node's files and state. [default: data/ and the port]
+    /// The directory for this node's files and state. [default: data/ and the port]
     #[arg(long, alias = "fileStorage:rootPath", value_name = "FOLDER")]
     pub root: Option<PathBuf>,
-    /// All nodes, this one too: the same on each, in any order.
+    /// The addresses of all nodes, including this one, in any order. Use the same list on every node.
     #[arg(
         long,
         value_name = "HOST:PORT,..",
@@ -23,16 +23,16 @@ pub struct Args {
         value_parser = address
     )]
     pub peers: Vec<String>,
-    /// How often the node looks for files that are missing, damaged or left over.
+    /// How often the node checks for missing, damaged or orphaned files.
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = duration)]
     pub heal_interval: Duration,
-    /// What the nodes know each other by, at least 16 characters. Needed beyond one machine.
+    /// The nodes' shared secret, at least 16 characters. Required if the nodes run on different machines.
     #[arg(long, env = "CLUSTER_SECRET", hide_env_values = true)]
     pub secret: Option<String>,
-    /// The part of the disk that no file may take.
+    /// The disk space to keep free.
     #[arg(long, value_name = "BYTES", default_value = "64MiB", value_parser = byte_count)]
     pub disk_free_min: u64,
-    /// Which log lines are written, such as `info` or `warn,convoke_cluster=debug`.
+    /// The log filter, such as `info` or `warn,convoke_cluster=debug`.
     #[arg(
         long,
         value_name = "FILTER",
@@ -40,10 +40,10 @@ pub struct Args {
         env = "RUST_LOG"
     )]
     pub log: String,
-    /// How log lines look: `text` or `json`.
+    /// The log format: `text` or `json`.
     #[arg(long, default_value_t, env = "LOG_FORMAT")]
     pub log_format: LogFormat,
-    /// The port where members meet: it is that of `--listen`.
+    /// The cluster port. It must match the port of `--listen`.
     #[arg(long = "cluster:port", hide = true)]
     pub cluster_port: Option<u16>,
 }

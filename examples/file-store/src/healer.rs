@@ -82,7 +82,7 @@ impl Healer {
             // Begun first: what changes during the comparison wakes us again.
             let changes = self.0.catalog.watch().await;
             let goes_on = self.reconcile().await.unwrap_or_else(|error| {
-                warn!(error, "the files of this node could not be compared with those of the cluster");
+                warn!(error, "failed to compare this node's files with the cluster's catalog");
                 false
             });
             sleep(PAUSE).await;
@@ -97,7 +97,7 @@ impl Healer {
         loop {
             sleep(interval).await;
             if let Err(error) = self.scrub(&mut place).await {
-                warn!(error, "the files of this node could not be checked");
+                warn!(error, "failed to check this node's files");
             }
         }
     }
@@ -149,7 +149,7 @@ impl Healer {
     /// Fetches a file, and answers whether it is here now.
     async fn fetch(self, record: FileRecord) -> bool {
         if let Err(error) = self.0.transfers.fetch_whole(&record).await {
-            debug!(blob = %record.blob, %error, "a file is missing here");
+            debug!(blob = %record.blob, %error, "a file is missing on this node");
             return false;
         }
         let mut status = self.0.status.lock();
@@ -180,7 +180,7 @@ impl Healer {
             after = next;
         }
         if !orphans.is_empty() {
-            info!(blobs = orphans.len(), "bytes that belong to no file are removed");
+            info!(blobs = orphans.len(), "removing orphaned file data");
         }
         let storage = self.0.storage.clone();
         on_disk(move || orphans.into_iter().try_for_each(|blob| storage.remove(blob))).await?;
@@ -226,7 +226,7 @@ impl Healer {
             }
             Err(error) => {
                 self.0.damaged.lock().insert(blob);
-                warn!(id, %error, "a file is damaged here, and no other node has its bytes");
+                warn!(id, %error, "a file is damaged on this node, and no other node has an intact replica");
             }
         }
     }

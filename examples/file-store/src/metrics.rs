@@ -7,10 +7,12 @@ use crate::{healer::Healer, peers::StorageStatus};
 pub fn observe(healer: &Healer) {
     type Number = fn(&StorageStatus) -> u64;
     let gauges: [(&str, &str, Number); 4] = [
-        ("file_store_files", "files that are whole on this node", |status| status.files as u64),
-        ("file_store_bytes", "the bytes of these files", |status| status.bytes),
+        ("file_store_files", "complete files on this node", |status| status.files as u64),
+        ("file_store_bytes", "total size of the complete files", |status| status.bytes),
         ("file_store_missing", "files that are not on this node yet", |status| status.missing as u64),
-        ("file_store_damaged", "files that no node could mend yet", |status| status.damaged as u64),
+        ("file_store_damaged", "damaged files that have not been repaired yet", |status| {
+            status.damaged as u64
+        }),
     ];
     for (name, about, number) in gauges {
         let healer = healer.clone();

@@ -46,7 +46,10 @@ impl Node {
     pub async fn start(args: &Args, metrics: Router<Api>) -> Result<Self, String> {
         let config = cluster_config(args)?;
         let listener = TcpListener::bind(&args.listen).await.map_err(|error| {
-            format!("--listen {}: {error}. Choose another port, or stop the program that has it", args.listen)
+            format!(
+                "--listen {}: {error}. Choose another port, or stop the program that uses it",
+                args.listen
+            )
         })?;
         // Before the files are touched: it locks the folder, which another node may have.
         let cluster = Cluster::start(config).await.map_err(|error| error.to_string())?;
@@ -86,12 +89,12 @@ impl Node {
         });
         let mut serving = tokio::spawn(serving.into_future());
         let healing = tokio::spawn(api.0.healer.clone().run(heal_interval));
-        info!(url = api.0.url, "the node runs");
+        info!(url = api.0.url, "node started");
         tokio::select! {
             () = shutdown => {}
             ended = &mut serving => return Err(format!("the HTTP server ended: {ended:?}")),
         }
-        info!("the node stops");
+        info!("node stopping");
         healing.abort();
         let cluster = &api.0.cluster;
         cluster.resign(Instant::now() + LEAVE_TIMEOUT).await;
@@ -101,7 +104,7 @@ impl Node {
         // The server waits for members that are connected to it, and they for the cluster.
         cluster.shutdown().await;
         let drained = serving.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
-        info!(aborted = drained.aborted, "the node stopped");
+        info!(aborted = drained.aborted, "node stopped");
         Ok(())
     }
 }
@@ -120,13 +123,15 @@ fn cluster_config(args: &Args) -> Result<Config, String> {
     let Args { listen, peers, .. } = args;
     let port = listen.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
     if args.cluster_port.is_some() && args.cluster_port != port {
-        return Err(format!("--cluster:port is not the port of --listen {listen}: the nodes meet there"));
+        return Err(format!(
+            "--cluster:port must match the port of --listen {listen}, which the nodes use to reach each other"
+        ));
     }
     // In any order the list is the same.
     let peers: BTreeSet<_> = peers.iter().collect();
     let Some(place) = peers.iter().position(|peer| *peer == listen) else {
         return Err(format!(
-            "--listen {listen} is not among --peers {}: name all nodes there as the others reach them, this one too",
+            "--listen {listen} is not among --peers {}: list the address of every node, including this one",
             args.peers.join(",")
         ));
     };

@@ -166,7 +166,7 @@ impl Peers {
             return Err(PeerError::Refused(answer.status()));
         }
         if answer.content_length().is_none_or(|bytes| bytes > ANSWER_BYTES_MAX) {
-            return Err(PeerError::Unusable("the answer is too long".to_owned()));
+            return Err(PeerError::Unusable("the response is too large".to_owned()));
         }
         answer.bytes().await.map_err(away)
     }
@@ -174,14 +174,14 @@ impl Peers {
 
 impl PeerError {
     fn damaged() -> Self {
-        Self::Unusable("its bytes are damaged".to_owned())
+        Self::Unusable("the peer's data is damaged".to_owned())
     }
 }
 
 impl fmt::Display for PeerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Refused(status) => write!(f, "it answered {status}"),
+            Self::Refused(status) => write!(f, "the peer responded with {status}"),
             Self::Unusable(why) => f.write_str(why),
         }
     }

@@ -202,7 +202,7 @@ impl Transfers {
         if let Some(hashes) = on_disk(move || storage.hashes(blob)).await.ok().filter(is_right) {
             return Ok(hashes);
         }
-        tracing::warn!(%blob, "the hashes of a file are damaged or gone: they are made anew");
+        tracing::warn!(%blob, "a file's hashes are damaged or missing; recomputing them");
         let storage = self.0.storage.clone();
         let again = on_disk(move || storage.hash_again(blob)).await.ok().filter(is_right);
         let hashes = match again {
@@ -219,7 +219,7 @@ impl Transfers {
             match self.0.peers.hashes(&peer, record).await {
                 Ok(hashes) => return Ok(hashes),
                 Err(error) => {
-                    tracing::debug!(peer = peer.url, blob = %record.blob, %error, "no hashes there")
+                    tracing::debug!(peer = peer.url, blob = %record.blob, %error, "the peer has no hashes for the file")
                 }
             }
         }
@@ -237,7 +237,9 @@ impl Transfers {
         for peer in self.0.peers.all() {
             match self.0.peers.chunk(&peer, blob, n, hash).await {
                 Ok(bytes) => return Ok(bytes),
-                Err(error) => tracing::debug!(peer = peer.url, %blob, n, %error, "no such chunk there"),
+                Err(error) => {
+                    tracing::debug!(peer = peer.url, %blob, n, %error, "the peer does not have the chunk")
+                }
             }
         }
         Err(TransferError::Nowhere)
@@ -257,7 +259,7 @@ impl Transfers {
             let ended = match transfers.fetch_all(&record, &state).await {
                 Ok(()) => Fetch::Kept,
                 Err(error) => {
-                    tracing::debug!(blob = %record.blob, %error, "a file was not fetched");
+                    tracing::debug!(blob = %record.blob, %error, "failed to fetch a file");
                     Fetch::Failed(error)
                 }
             };
@@ -308,7 +310,7 @@ async fn until_kept(peers: &Peers, peer: &Peer, record: &FileRecord) -> Result<(
             }
             Ok(_) if Instant::now() < stalled_at => {}
             Err(_) if Instant::now() < stalled_at => sleep(ASK_AGAIN_AFTER).await,
-            Ok(_) => return Err(PeerError::Unusable("it does not get on".to_owned())),
+            Ok(_) => return Err(PeerError::Unusable("the transfer stalled".to_owned())),
             Err(error) => return Err(error),
         }
     }
@@ -334,7 +336,7 @@ impl FileSource {
             return Ok(false);
         }
         let blob = self.record.blob;
-        tracing::warn!(%blob, chunk = n, "a part of a file is damaged: another node is asked for it");
+        tracing::warn!(%blob, chunk = n, "a chunk of a file is damaged; fetching it from another node");
         let bytes = self.transfers.chunk_elsewhere(blob, n, &self.hashes).await?;
         let storage = self.transfers.0.storage.clone();
         on_disk(move || storage.write_chunk(blob, n, &bytes)).await?;
@@ -382,7 +384,7 @@ impl FileSource {
 
 impl TransferError {
     fn forgetful_disk() -> Self {
-        Self::Disk("it does not keep what is written".to_owned())
+        Self::Disk("data read back differs from the data written".to_owned())
     }
 }
 
@@ -402,7 +404,7 @@ impl fmt::Display for TransferError {
         match self {
             Self::Full => f.write_str("there is no room left for files"),
             Self::Disk(error) => write!(f, "the disk failed: {error}"),
-            Self::Nowhere => f.write_str("no node that answers has these bytes"),
+            Self::Nowhere => f.write_str("no reachable node has this data"),
         }
     }
 }

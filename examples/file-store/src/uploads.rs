@@ -77,7 +77,7 @@ impl Uploads {
     pub async fn drain(&self, deadline: Instant) {
         match timeout_at(deadline, self.0.places.acquire_many(UPLOADS_MAX)).await {
             Ok(Ok(all)) => all.forget(),
-            _ => tracing::warn!("uploads are cut off"),
+            _ => tracing::warn!("aborting uploads"),
         }
     }
 

@@ -85,7 +85,7 @@ impl OpenOrders {
 async fn ended(event: OrderEnded, State(open): State<OpenOrders>) -> Handled {
     match event.label {
         Some(label) => println!("order {}: sent as {label}", event.order),
-        None => println!("order {}: given up, nobody paid", event.order),
+        None => println!("order {}: cancelled, no payment arrived", event.order),
     }
     open.0.send_modify(|orders| orders.retain(|order| *order != event.order));
     Ok(())

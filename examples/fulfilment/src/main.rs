@@ -21,7 +21,7 @@ const PAY_WITHIN: u64 = 5;
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let seconds = env::args().nth(1).map_or(Ok(PAY_WITHIN), |seconds| {
-        seconds.parse().map_err(|_| format!("a customer has a number of seconds, and not {seconds}"))
+        seconds.parse().map_err(|_| format!("expected the customer's delay in seconds, not {seconds}"))
     })?;
     let pay_within = Duration::from_secs(seconds);
     let open_orders = OpenOrders::new(ORDERS);

@@ -44,7 +44,7 @@ impl Default for Shelf {
 #[handler]
 async fn reserve(cmd: Reserve, cx: &Context, State(shelf): State<Shelf>) -> Outcome<Reserve> {
     if shelf.0.load(Ordering::Relaxed) < cmd.packets {
-        Err(Rejection::conflict("sold-out", "there are not so many packets"))?;
+        Err(Rejection::conflict("sold-out", "not enough packets in stock"))?;
     }
     cx.publish(StockChanged { order: cmd.order, by: -cmd.packets });
     Ok(())

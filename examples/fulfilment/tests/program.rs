@@ -59,7 +59,7 @@ async fn alone_it_sends_one_order_and_gives_up_the_other() {
     for text in [
         "order 1: the label is printed",
         "order 1: sent as",
-        "order 2: given up",
+        "order 2: cancelled",
         "order 2: 2 packets released",
     ] {
         program.says(text).await;
@@ -79,7 +79,7 @@ async fn a_second_node_ends_the_orders_of_one_that_is_killed() {
     let second = Program::start("n2", Some(&nats.url()));
     second.says("order 2: 2 packets reserved").await;
     drop(first);
-    for text in ["order 1: sent as", "order 2: given up", "order 2: 2 packets released, 8 are left"] {
+    for text in ["order 1: sent as", "order 2: cancelled", "order 2: 2 packets released, 8 are left"] {
         second.says(text).await;
     }
 }

@@ -11,11 +11,11 @@ pub struct NodeArgs {
     /// The node's configuration, such as `configs/node1.yaml`.
     #[arg(long, value_name = "FILE")]
     pub config: PathBuf,
-    /// Founds the cluster anew from what this node has. For when the majority is lost for good: what only others had is lost
-    /// with them.
+    /// Bootstraps a new cluster from this node's state. Use it if the majority is permanently lost. Data that only other nodes
+    /// had is lost.
     #[arg(long)]
     pub recover: bool,
-    /// Which log lines are written, such as `info` or `warn,convoke_cluster=debug`.
+    /// The log filter, such as `info` or `warn,convoke_cluster=debug`.
     #[arg(
         long,
         value_name = "FILTER",
@@ -23,53 +23,53 @@ pub struct NodeArgs {
         env = "RUST_LOG"
     )]
     pub log: String,
-    /// How log lines look: `text` or `json`.
+    /// The log format: `text` or `json`.
     #[arg(long, default_value_t, env = "LOG_FORMAT")]
     pub log_format: LogFormat,
 }
 
-/// Talks to the nodes of a distributed key-value service.
+/// A client for the distributed key-value service.
 ///
-/// Exit codes: 0 done, 1 failed, 2 wrong usage, 3 no such key, 4 not authorised, 5 no leader or no server, 6 condition not
+/// Exit codes: 0 success, 1 failure, 2 usage error, 3 no such key, 4 not authorised, 5 no leader or no server, 6 condition not
 /// met.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "cloudctl", version)]
 pub struct ControlArgs {
-    /// Any node.
+    /// The URL of any node.
     #[arg(long, global = true, value_name = "URL", default_value = "http://127.0.0.1:9001")]
     pub server: String,
     /// The token that writes need.
     #[arg(long, global = true, env = "AUTH_TOKEN", hide_env_values = true)]
     pub token: Option<String>,
-    /// How answers are written.
+    /// The output format.
     #[arg(long, global = true, value_enum, default_value_t)]
     pub output: Output,
-    /// What is to be done.
+    /// The command to run.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// How answers are written.
+/// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub enum Output {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// As the node gave them.
+    /// The node's JSON response.
     Json,
 }
 
 /// What `cloudctl` does.
 #[derive(Debug, Clone, Subcommand)]
 pub enum Command {
-    /// Writes a value; `-` reads it from the standard input.
+    /// Sets a value. `-` reads it from standard input.
     Put {
         /// The key.
         key: String,
         /// The value, or `-`.
         value: String,
     },
-    /// Writes the value of a key to the standard output, and nothing else.
+    /// Prints only the value of a key.
     Get {
         /// The key.
         key: String,
@@ -81,19 +81,19 @@ pub enum Command {
     },
     /// Lists keys, with the sizes of their values.
     List {
-        /// The beginning of the keys.
+        /// The key prefix.
         #[arg(default_value = "")]
         prefix: String,
     },
     /// Lists the members of the cluster.
     Members,
-    /// Says what the node is at the moment.
+    /// Shows the node's current status.
     Status,
     /// Adds a node to the cluster.
     Join {
         /// The node's name.
         node_id: String,
-        /// `host:port` where members reach it.
+        /// The node's Raft address, as `host:port`.
         raft_addr: String,
     },
     /// Removes a node from the cluster.
@@ -101,9 +101,9 @@ pub enum Command {
         /// The node's name.
         node_id: String,
     },
-    /// Writes each change of the keys, until it is stopped.
+    /// Prints each change to the keys, until interrupted.
     Watch {
-        /// The beginning of the keys.
+        /// The key prefix.
         #[arg(default_value = "")]
         prefix: String,
     },

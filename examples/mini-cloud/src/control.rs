@@ -69,10 +69,15 @@ impl From<reqwest::Error> for Failure {
 /// # Errors
 /// What was in the way.
 pub async fn run(args: ControlArgs) -> Result<(), Failure> {
-    let server =
-        Url::parse(&args.server).ok().filter(|url| url.scheme() == "http" && url.has_host()).ok_or_else(
-            || Failure::new(2, format!("{:?} is no server: write `http://127.0.0.1:9001`", args.server)),
-        )?;
+    let server = Url::parse(&args.server)
+        .ok()
+        .filter(|url| url.scheme() == "http" && url.has_host())
+        .ok_or_else(|| {
+            Failure::new(
+                2,
+                format!("invalid server URL {:?}: use a URL such as `http://127.0.0.1:9001`", args.server),
+            )
+        })?;
     let client = Client::builder().redirect(Policy::none()).connect_timeout(ANSWER_WITHIN).build()?;
     let control = Control { client, server, token: args.token, output: args.output };
     control.run(args.command).await
@@ -249,14 +254,14 @@ impl Control {
     async fn member_at(&self, answer: &Response) -> Result<Url, Failure> {
         let location = answer.headers().get(LOCATION).and_then(|location| location.to_str().ok());
         let url = location.and_then(|location| Url::parse(location).ok());
-        let url = url.ok_or_else(|| Failure::new(Failure::OTHER, "a redirect leads nowhere"))?;
+        let url = url.ok_or_else(|| Failure::new(Failure::OTHER, "a redirect has no valid location"))?;
         let known: Value = json_of(self.client.get(self.url(&["cluster", "members"])).send().await?).await?;
         let members = known["members"].as_array().into_iter().flatten();
         let mut places = members.filter_map(|member| Url::parse(member["http_url"].as_str()?).ok());
         if places.any(|place| place.origin() == url.origin()) {
             return Ok(url);
         }
-        Err(Failure::new(Failure::OTHER, format!("a redirect leads to {url}, where no member is")))
+        Err(Failure::new(Failure::OTHER, format!("a redirect points to {url}, which is not a member")))
     }
 }
 
@@ -284,7 +289,7 @@ async fn json_of<T: DeserializeOwned>(answer: Response) -> Result<T, Failure> {
 }
 
 fn other(error: &serde_json::Error) -> Failure {
-    Failure::new(Failure::OTHER, format!("the answer is not what a node says: {error}"))
+    Failure::new(Failure::OTHER, format!("unexpected response from the node: {error}"))
 }
 
 /// A JSON value as people write it.

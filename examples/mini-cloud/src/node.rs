@@ -46,10 +46,10 @@ impl Node {
     pub async fn start(settings: Settings, recovers: bool, metrics: Router<Api>) -> Result<Self, String> {
         let address = &settings.listen_addr;
         let listener = TcpListener::bind(address).await.map_err(|error| {
-            format!("`listen_addr` {address} cannot be used ({error}): choose another port, or stop the program that has it")
+            format!("`listen_addr` {address} cannot be used ({error}): choose another port, or stop the program that uses it")
         })?;
         if settings.cluster_secret.0.is_empty() && !is_loopback(&settings.raft_addr) {
-            warn!("no `cluster_secret`: whoever reaches `raft_addr` can pretend to be a member");
+            warn!("no `cluster_secret`: any client that reaches `raft_addr` can impersonate a member");
         }
         let config = if recovers {
             recovery::recovered(&settings).await?
@@ -78,7 +78,7 @@ impl Node {
             let _ = stopped.wait_for(|stop| *stop).await; // an error is the end as well
         });
         let mut serving = tokio::spawn(serving.into_future());
-        info!(node = settings.node_id, http = settings.http_url, raft = settings.raft_addr, "the node runs");
+        info!(node = settings.node_id, http = settings.http_url, raft = settings.raft_addr, "node started");
         tokio::select! {
             () = shutdown => {}
             () = look_for_members(&cluster, &settings.join_url) => {}
@@ -86,12 +86,12 @@ impl Node {
                 return Err(format!("the HTTP server ended: {ended:?}"));
             }
         }
-        info!("the node stops");
+        info!("node stopping");
         cluster.resign(Instant::now() + LEAVE_TIMEOUT).await;
         stop.send_replace(true);
         let drained = serving.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
         cluster.shutdown().await;
-        info!(aborted = drained.aborted, "the node stopped");
+        info!(aborted = drained.aborted, "node stopped");
         Ok(())
     }
 }
@@ -128,7 +128,7 @@ async fn members_at(url: &str) -> Vec<String> {
     match asked.await {
         Ok(known) => known.servers.into_iter().map(|server| server.address).collect(),
         Err(error) => {
-            debug!(url, %error, "no member answers at `join_url`");
+            debug!(url, %error, "no member responds at `join_url`");
             Vec::new()
         }
     }
@@ -143,7 +143,7 @@ fn not_started(error: &convoke_cluster::Error) -> String {
     let source = error.source().and_then(|source| source.downcast_ref::<io::Error>());
     match source.map(io::Error::kind) {
         Some(io::ErrorKind::AddrInUse) => {
-            format!("{error}: choose another `raft_addr`, or stop the program that has it")
+            format!("{error}: choose another `raft_addr`, or stop the program that uses it")
         }
         _ => error.to_string(),
     }

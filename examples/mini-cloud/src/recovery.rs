@@ -27,16 +27,13 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 pub async fn recovered(settings: &Settings) -> Result<Config, String> {
     let folder = &settings.data_dir;
     if !folder.join("node").exists() {
-        return Err(format!(
-            "--recover: {} holds no state that a cluster could begin with",
-            folder.display()
-        ));
+        return Err(format!("--recover: {} holds no state to recover from", folder.display()));
     }
     for member in others(settings).await? {
         if let Ok(Ok(_)) = timeout(ANSWER_WITHIN, TcpStream::connect(&member.member.raft)).await {
             return Err(format!(
-                "--recover: {} still answers, so the cluster may not be lost. Start the missing nodes with their folders; \
-                 or stop that one first, and what it alone has is lost",
+                "--recover: {} still responds, so the cluster may not be lost. Restart the missing nodes \
+                 with their data directories, or stop that node first and lose the data that only it has",
                 member.member
             ));
         }
@@ -46,10 +43,10 @@ pub async fn recovered(settings: &Settings) -> Result<Config, String> {
     aside.push(format!(".lost-{now}"));
     let aside = PathBuf::from(aside);
     fs::rename(folder, &aside)
-        .map_err(|error| format!("--recover: {} cannot be put aside: {error}", folder.display()))?;
+        .map_err(|error| format!("--recover: failed to move {} aside: {error}", folder.display()))?;
     tracing::warn!(
         aside = %aside.display(),
-        "a new cluster begins with what this node has: what only others had is lost, and members of the old one are refused"
+        "bootstrapping a new cluster from this node's state; data that only other nodes had is lost, and members of the old cluster are rejected"
     );
     Ok(settings.founding()?.recover_from(aside))
 }

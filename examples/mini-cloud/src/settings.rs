@@ -59,7 +59,9 @@ impl Settings {
         let unreadable = |why: &dyn fmt::Display| format!("{} cannot be used: {why}", path.display());
         let bytes = fs::metadata(path).map_err(|error| unreadable(&error))?.len();
         if bytes > FILE_BYTES_MAX {
-            return Err(unreadable(&format!("it has {bytes} bytes, at most {FILE_BYTES_MAX} are read")));
+            return Err(unreadable(&format!(
+                "the file has {bytes} bytes, and the limit is {FILE_BYTES_MAX}"
+            )));
         }
         let text = fs::read_to_string(path).map_err(|error| unreadable(&error))?;
         let mut settings: Self = serde_saphyr::from_str(&text).map_err(|error| unreadable(&error))?;
@@ -89,8 +91,8 @@ impl Settings {
         let (raft_host, _) = host_and_port("raft_addr", &self.raft_addr)?;
         if ["0.0.0.0", "[::]"].contains(&raft_host) {
             return Err(format!(
-                "`raft_addr` is {:?}, which is no place that other members could connect to: write the name or the \
-                 address of this machine",
+                "`raft_addr` is {:?}, which other members cannot connect to: use this machine's host name \
+                 or address",
                 self.raft_addr
             ));
         }
@@ -104,7 +106,8 @@ impl Settings {
         }
         if self.bootstrap && !self.join_url.is_empty() {
             return Err(
-                "`bootstrap` and `join_url` are both given: a node founds a cluster or joins one".to_owned()
+                "`bootstrap` and `join_url` are both set: a node either bootstraps a cluster or joins one"
+                    .to_owned(),
             );
         }
         if self.data_dir.as_os_str().is_empty() {
@@ -191,10 +194,10 @@ mod tests {
         for (text, expected) in [
             ("listen_addr: 127.0.0.1:9001", "node_id"),
             ("node_id: n\nlisten_addr: 127.0.0.1:9001\nport: 3", "port"),
-            ("node_id: n\nlisten_addr: 0.0.0.0:9001", "no place that other members could connect to"),
+            ("node_id: n\nlisten_addr: 0.0.0.0:9001", "which other members cannot connect to"),
             ("node_id: n\nlisten_addr: localhost", "write `host:port`"),
             ("node_id: n\nlisten_addr: a:1\njoin_url: a:2", "write it like `http://"),
-            ("node_id: n\nlisten_addr: a:1\njoin_url: http://a:2\nbootstrap: true", "both given"),
+            ("node_id: n\nlisten_addr: a:1\njoin_url: http://a:2\nbootstrap: true", "both set"),
         ] {
             let error = read(text).expect_err(text);
             assert!(error.contains(expected), "{error}");

@@ -36,13 +36,13 @@ async fn the_page_shows_who_leads_and_writes_with_the_token_alone() {
         )
     };
     browser.run(write).await;
-    browser.says("why", "Writes need the token").await;
+    browser.says("why", "To write, enter the token").await;
     look(&browser, "token").await;
     browser.run(&answer("", "cancel")).await;
     browser.says("said", "Nothing was changed").await;
     assert_eq!(cluster.get(seen, "greeting").await, None);
     browser.run(write).await;
-    browser.says("why", "Writes need the token").await;
+    browser.says("why", "To write, enter the token").await;
     browser.run(&answer(TOKEN, "ok")).await;
     browser.says("said", "greeting is written.").await;
     browser.says("keys", "greeting").await;

@@ -8,25 +8,25 @@ use figment::value::Value;
 
 use crate::settings::Role;
 
-/// A distributed order system: commands run on one node, events reach all, queries are answered by any.
+/// A distributed order system. Commands run on one node, events reach all nodes, and any node serves queries.
 ///
-/// Without a command, three nodes run in this process, with nothing else installed.
+/// Without a command, three nodes run in this process. No server is needed.
 #[derive(Debug, Parser)]
 #[command(name = "orders", version, propagate_version = true)]
 pub struct Cli {
     /// What to run. Default: `demo`.
     #[command(subcommand)]
     pub command: Option<Run>,
-    /// Without a command: runs one of three nodes on this machine that form a cluster, as `orders node --cluster`.
+    /// Without a command: runs one node of a local three-node cluster, like `orders node --cluster`.
     #[command(flatten)]
     pub seed: ClusterNodeFlags,
-    /// Without a command: keeps the orders in this SQLite file, as `orders demo --data`.
+    /// Without a command: stores the orders in this SQLite file, like `orders demo --data`.
     #[arg(long, value_name = "FILE", conflicts_with = "cluster")]
     pub data: Option<PathBuf>,
-    /// How log lines look: `text` or `json`.
+    /// The log format: `text` or `json`.
     #[arg(long, global = true, default_value_t, env = "ORDERS_LOG_FORMAT")]
     pub log_format: LogFormat,
-    /// Which log lines are written, such as `info` or `warn,orders=debug`.
+    /// The log filter, such as `info` or `warn,orders=debug`.
     #[arg(
         long,
         global = true,
@@ -40,30 +40,29 @@ pub struct Cli {
 /// What to run.
 #[derive(Debug, Subcommand)]
 pub enum Run {
-    /// Runs three nodes in this process, with nothing else installed.
+    /// Runs three nodes in this process. Needs no server.
     Demo(DemoFlags),
-    /// Runs one node of many, on NATS and, if given, Redis or Postgres.
+    /// Runs one node on NATS, optionally with Redis or Postgres.
     ///
-    /// Each setting comes from its flag, else from its environment variable, else from the configuration file, else
-    /// it is the default.
+    /// Flags override environment variables, which override the configuration file, which overrides the defaults.
     Node(Box<NodeFlags>),
-    /// Tells what the service handles. Connects to nothing.
+    /// Describes the service's handlers. Needs no server.
     Describe(DescribeFlags),
 }
 
 /// One node of a cluster on this machine, in short.
 #[derive(Debug, Clone, Default, Args)]
 pub struct ClusterNodeFlags {
-    /// Runs one node of a cluster of three on this machine: node0, node1 and node2, on ports that count up.
+    /// Runs one node of a local three-node cluster: node0, node1 and node2, on consecutive ports.
     #[arg(long, requires = "port", requires = "node_id")]
     pub cluster: bool,
-    /// Where HTTP is served on 127.0.0.1; the nodes talk about who leads 1000 above it.
+    /// The HTTP port on 127.0.0.1. The Raft port is 1000 higher.
     #[arg(long, value_name = "PORT", requires = "cluster", value_parser = clap::value_parser!(u16).range(1..))]
     pub port: Option<u16>,
     /// The node's id: node0, node1 or node2.
     #[arg(long, value_name = "ID", requires = "cluster")]
     pub node_id: Option<String>,
-    /// How fast a lost leader is noticed; slower is steadier on busy machines. [default: default]
+    /// How fast a leader failure is detected. Slower presets are more stable on busy machines. [default: default]
     #[arg(long, value_name = "lan-fast|default|wan", env = "ORDERS_CLUSTER_PRESET")]
     pub cluster_preset: Option<String>,
 }
@@ -82,13 +81,13 @@ impl ClusterNodeFlags {
 /// How the service is described.
 #[derive(Debug, Clone, Args)]
 pub struct DescribeFlags {
-    /// For people, or for programs such as `convoke describe`.
+    /// The output format. `convoke describe` reads JSON.
     #[arg(long, value_enum, default_value_t, env = "ORDERS_OUTPUT")]
     pub output: Output,
     /// Environment or tenant.
     #[arg(long, value_name = "NAME", default_value = "convoke", env = "ORDERS_NAMESPACE")]
     pub namespace: String,
-    /// With what a node of a cluster handles beside the rest.
+    /// Includes the handlers that only cluster nodes have.
     #[arg(long, env = "ORDERS_CLUSTER")]
     pub cluster: bool,
 }
@@ -96,20 +95,20 @@ pub struct DescribeFlags {
 /// How results look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub enum Output {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// For programs.
+    /// JSON.
     Json,
 }
 
 /// Three nodes in one process.
 #[derive(Debug, Clone, Args)]
 pub struct DemoFlags {
-    /// HTTP is served on this port of 127.0.0.1 and the two after it; 0 takes free ones.
+    /// The first of three consecutive HTTP ports on 127.0.0.1. 0 picks free ports.
     #[arg(long, default_value_t = 5001, env = "ORDERS_PORT", value_parser = clap::value_parser!(u16).range(..=65533))]
     pub port: u16,
-    /// Keeps the orders in this SQLite file, which is made when it is missing. Without one they end with the process.
+    /// Stores the orders in this SQLite file, creating it if needed. Without it, orders are lost on exit.
     #[arg(long, value_name = "FILE")]
     pub data: Option<PathBuf>,
 }
@@ -120,52 +119,52 @@ impl Default for DemoFlags {
     }
 }
 
-/// One node of many. What is not given is in the file, or has its default.
+/// The settings of one node. Omitted flags fall back to the configuration file, then to the defaults.
 #[derive(Debug, Clone, Default, Args)]
 pub struct NodeFlags {
     /// A TOML file with settings; the README lists its keys.
     #[arg(long, value_name = "FILE", env = "ORDERS_CONFIG")]
     pub config: Option<PathBuf>,
-    /// Where HTTP is served. [default: 127.0.0.1:5001]
+    /// The HTTP listen address. [default: 127.0.0.1:5001]
     #[arg(long, value_name = "ADDRESS", env = "ORDERS_LISTEN")]
     pub listen: Option<String>,
-    /// The node's id, stable over restarts: what it missed waits under it. [default: the machine's name]
+    /// The node's ID. Keep it across restarts so that the node receives the events it missed. [default: the host name]
     #[arg(long, value_name = "ID", env = "ORDERS_NODE")]
     pub node: Option<String>,
-    /// What the node is for. [default: api]
+    /// The node's role. [default: api]
     #[arg(long, value_enum, env = "ORDERS_ROLE")]
     pub role: Option<Role>,
-    /// What NATS and Redis must survive; three copies from `ha` on. [default: fast]
+    /// The durability profile for NATS and Redis. `ha` and `strict` need three replicas. [default: fast]
     #[arg(long, value_name = "fast|ha|strict", env = "ORDERS_PROFILE")]
     pub profile: Option<Profile>,
-    /// Environment or tenant, equal on all nodes: those of another one are not seen. [default: convoke]
+    /// The environment or tenant. Nodes see only nodes in the same namespace. [default: convoke]
     #[arg(long, value_name = "NAME", env = "ORDERS_NAMESPACE")]
     pub namespace: Option<String>,
-    /// The NATS servers, with commas between them. [default: nats://127.0.0.1:4222]
+    /// A comma-separated list of NATS servers. [default: nats://127.0.0.1:4222]
     #[arg(long, value_name = "URL", env = "NATS_URL", hide_env_values = true)]
     pub nats: Option<String>,
     /// A credentials file for NATS: a JWT and its seed.
     #[arg(long, value_name = "FILE", env = "ORDERS_NATS_CREDS")]
     pub nats_creds: Option<PathBuf>,
-    /// The user at NATS.
+    /// The NATS user.
     #[arg(long, value_name = "NAME", env = "ORDERS_NATS_USER")]
     pub nats_user: Option<String>,
-    /// The user's password; better given by its environment variable.
+    /// The NATS password. Prefer the environment variable.
     #[arg(long, value_name = "PASSWORD", env = "ORDERS_NATS_PASSWORD", hide_env_values = true)]
     pub nats_password: Option<String>,
-    /// Trusts NATS servers with certificates of this authority (PEM), and refuses those without TLS.
+    /// The CA certificate (PEM) for NATS. Servers without TLS are rejected.
     #[arg(long, value_name = "FILE", env = "ORDERS_NATS_CA")]
     pub nats_ca: Option<PathBuf>,
-    /// Copies of what NATS keeps: 1, 3 or 5. [default: as the profile wants]
+    /// The number of NATS replicas: 1, 3 or 5. [default: set by the profile]
     #[arg(long, value_name = "N", env = "ORDERS_NATS_REPLICAS")]
     pub nats_replicas: Option<usize>,
-    /// Redis, which then keeps orders and who did what; without it NATS does.
+    /// The Redis URL. Redis then stores orders and idempotency records instead of NATS.
     #[arg(long, value_name = "URL", env = "REDIS_URL", hide_env_values = true)]
     pub redis: Option<String>,
-    /// Trusts a Redis server with a certificate of this authority (PEM).
+    /// The CA certificate (PEM) for Redis.
     #[arg(long, value_name = "FILE", env = "ORDERS_REDIS_CA")]
     pub redis_ca: Option<PathBuf>,
-    /// Postgres, which then keeps orders and who did what, in one transaction.
+    /// The Postgres URL. Postgres then stores orders and idempotency records in one transaction.
     #[arg(long, value_name = "URL", env = "DATABASE_URL", hide_env_values = true)]
     pub database: Option<String>,
     /// Serves HTTPS with this certificate chain (PEM).
@@ -174,41 +173,41 @@ pub struct NodeFlags {
     /// The private key of the certificate (PEM).
     #[arg(long, value_name = "FILE", env = "ORDERS_TLS_KEY")]
     pub tls_key: Option<PathBuf>,
-    /// Demands this bearer token of callers; better given by its environment variable.
+    /// Requires this bearer token from callers. Prefer the environment variable.
     #[arg(long, value_name = "TOKEN", env = "ORDERS_BEARER_TOKEN", hide_env_values = true)]
     pub bearer_token: Option<String>,
-    /// Demands one of the bearer tokens in this file, one on each line.
+    /// Requires one of the bearer tokens in this file, one per line.
     #[arg(long, value_name = "FILE", env = "ORDERS_BEARER_TOKEN_FILE")]
     pub bearer_token_file: Option<PathBuf>,
-    /// Lets who has this token look into dead letters on the dashboard, replay and drop them.
+    /// The token for viewing, replaying and dropping dead letters on the dashboard.
     #[arg(long, value_name = "TOKEN", env = "ORDERS_DASHBOARD_TOKEN", hide_env_values = true)]
     pub dashboard_token: Option<String>,
-    /// Lets each client make so many requests per second.
+    /// The rate limit per client, in requests per second.
     #[arg(long, value_name = "N", env = "ORDERS_RATE_LIMIT")]
     pub rate_limit: Option<u32>,
-    /// Proxies before this node, whose `X-Forwarded-For` says which client they ask for.
+    /// The proxies whose `X-Forwarded-For` header is trusted to identify the client.
     #[arg(long, value_name = "ADDRESS|NETWORK,..", env = "ORDERS_TRUSTED_PROXIES")]
     pub trusted_proxies: Option<String>,
-    /// Goes on serving for so long after it was told to stop, while /readyz says so to load balancers. [default: 1s]
+    /// How long to keep serving after a stop signal, while /readyz reports not ready. [default: 1s]
     #[arg(long, value_name = "DURATION", env = "ORDERS_DRAIN_DELAY")]
     pub drain_delay: Option<String>,
-    /// Belongs to a cluster: one node leads, gives out shipping numbers and reports. With --nats that carries the
-    /// messages; without it the cluster keeps the orders, and events stay on their node.
+    /// Joins a Raft cluster, whose leader assigns shipping numbers and writes reports. With --nats, NATS carries the messages.
+    /// Without it, the cluster stores the orders and events stay on their node.
     #[arg(long, env = "ORDERS_CLUSTER")]
     pub cluster: bool,
-    /// Where the other nodes of the cluster talk to this one. [default: as the peers say]
+    /// This node's Raft port. [default: from --peers]
     #[arg(long, value_name = "PORT", env = "ORDERS_RAFT_PORT")]
     pub raft_port: Option<u16>,
-    /// All nodes of the cluster, this one too, with commas between them. [default: node0, node1 and node2 here]
+    /// A comma-separated list of all cluster nodes, including this one. [default: local node0, node1 and node2]
     #[arg(long, value_name = "NAME=HOST:RAFT_PORT:HTTP_PORT,..", env = "ORDERS_PEERS")]
     pub peers: Option<String>,
-    /// Where the cluster's log lies, in a folder of the node's name. [default: raft-state]
+    /// The directory for the Raft log. Each node uses a subdirectory with its name. [default: raft-state]
     #[arg(long, value_name = "DIR", env = "ORDERS_RAFT_STATE")]
     pub raft_state: Option<PathBuf>,
-    /// How fast a lost leader is noticed; slower is steadier on busy machines. [default: default]
+    /// How fast a leader failure is detected. Slower presets are more stable on busy machines. [default: default]
     #[arg(long, value_name = "lan-fast|default|wan", env = "ORDERS_CLUSTER_PRESET")]
     pub cluster_preset: Option<String>,
-    /// What all nodes of the cluster know and nobody else; better given by its environment variable.
+    /// The cluster's shared secret. Prefer the environment variable.
     #[arg(long, value_name = "SECRET", env = "ORDERS_CLUSTER_SECRET", hide_env_values = true)]
     pub cluster_secret: Option<String>,
     /// Reports each effect by `POST <URL>/effect?kind=..&id=..&node=..`.

@@ -121,7 +121,7 @@ fn secret(settings: &Settings, layout: &Layout) -> Result<Option<Secret>, Error>
         Some(secret) => Secret::new(&secret.0).map(Some).map_err(|error| Error::start(error.to_string())),
         None if layout.is_on_loopback() => Ok(None),
         None => Err(Error::start(
-            "the nodes of a cluster need a secret in common: give each the same --cluster-secret, such as the output of `openssl rand -hex 32`",
+            "the nodes of a cluster need a shared secret: give each the same --cluster-secret, such as the output of `openssl rand -hex 32`",
         )),
     }
 }

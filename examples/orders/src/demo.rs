@@ -44,7 +44,7 @@ pub struct Demo {
 /// Stores and orders in a SQLite file, which is made when it is missing.
 async fn in_file(file: &Path) -> Result<(Stores, Repository), Error> {
     let unusable = |error: &dyn std::error::Error| {
-        Error::start(format!("the orders cannot be kept in {}: {error}", file.display()))
+        Error::start(format!("failed to store orders in {}: {error}", file.display()))
     };
     let options = SqliteConnectOptions::new().filename(file).create_if_missing(true);
     let pool = SqlitePool::connect_lazy_with(options.journal_mode(SqliteJournalMode::Wal));
@@ -135,7 +135,7 @@ impl Demo {
         };
         for (node, report) in ended {
             let report = report?;
-            info!(node, "{node} ended: {report}");
+            info!(node, "{node} stopped: {report}");
         }
         Ok(())
     }
@@ -147,25 +147,24 @@ impl Demo {
         let url = |n: usize| format!("http://{}", addresses[n % addresses.len()]);
         let (first, second, third) = (url(0), url(1), url(2));
         let data = match &self.data {
-            Some(file) => format!("The orders are in {}, also after a restart.", file.display()),
+            Some(file) => format!("Orders are stored in {} and survive a restart.", file.display()),
             None => {
-                "The orders end with this process; with `--data orders.db` they are there after a restart."
-                    .to_owned()
+                "Orders are lost when this process exits. Use `--data orders.db` to keep them.".to_owned()
             }
         };
         format!(
             r#"Three nodes run in this process: {first}  {second}  {third}
 {data}
 
-See all of it at work:  {first}/dashboard   (its token is `{DASHBOARD_TOKEN}`)
+Open the dashboard:  {first}/dashboard   (its token is `{DASHBOARD_TOKEN}`)
 
-Place an order on one node; one of the three handles it:
+Place an order. Any of the three nodes may handle it:
   curl -i {first}/orders -H 'content-type: application/json' -H 'idempotency-key: demo-1' \
     -d '{{"customerId":"CUST-001","items":[{{"productId":"PROD-001","productName":"Laptop","quantity":1,"unitPrice":999.99}}]}}'
-Read it from another one, and ship it at the third (put the orderId in):
+Read it from the second node and ship it through the third (replace ORDER_ID):
   curl {second}/orders/ORDER_ID
   curl -X POST {third}/orders/ORDER_ID/ship
-All orders, the events a node received, and how it is:
+List the orders, the events that a node received, and its health:
   curl '{first}/orders?limit=20'
   curl {second}/events
   curl {third}/health

@@ -36,7 +36,7 @@ struct Witness {
 
 /// A report did not arrive, or was refused.
 #[derive(Debug, thiserror::Error)]
-#[error("the effect could not be reported")]
+#[error("failed to report the effect")]
 pub struct EffectError(#[source] reqwest::Error);
 
 impl Effects {
@@ -46,7 +46,7 @@ impl Effects {
     /// A sentence, when it is not an address of a web server.
     pub fn to(url: &str) -> Result<Self, String> {
         let wrong = |why: &str| {
-            format!("{url:?} is no address for effects ({why}): write it like http://127.0.0.1:9000")
+            format!("invalid effects URL {url:?} ({why}): use a URL such as http://127.0.0.1:9000")
         };
         let mut parsed = Url::parse(url).map_err(|error| wrong(&error.to_string()))?;
         if parsed.scheme() != "http" {
@@ -86,7 +86,7 @@ impl Effects {
     /// The same where the effect counts and the report does not: a failure is logged.
     pub async fn mention(&self, effect: Effect, node: &str, key: Option<&str>) {
         if let Err(error) = self.report(effect, node, key).await {
-            warn!(node, ?effect, %error, "an effect went unreported");
+            warn!(node, ?effect, %error, "failed to report an effect");
         }
     }
 }

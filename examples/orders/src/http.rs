@@ -142,7 +142,7 @@ impl<S: Send + Sync> FromRequestParts<S> for InPath {
             Path::<String>::from_request_parts(parts, state).await.ok().and_then(|Path(id)| id.parse().ok());
         id.map(Self).ok_or_else(|| {
             let problem =
-                ProblemDetails::new(StatusCode::NOT_FOUND, "there is no such order: an id is a UUID");
+                ProblemDetails::new(StatusCode::NOT_FOUND, "there is no such order: an ID must be a UUID");
             let field = Violation { field: "orderId".into(), message: "must be a UUID".into() };
             problem.code(NOT_FOUND).executed(Executed::No).field(field)
         })
@@ -172,7 +172,7 @@ impl Problem for OrderError {
         let violation = |message: &str| vec![Violation { field: "orderId".into(), message: message.into() }];
         match self {
             Self::NotFound(_) => violation("there is no such order"),
-            Self::AlreadyShipped(_) => violation("was shipped before"),
+            Self::AlreadyShipped(_) => violation("was already shipped"),
             Self::Unavailable => Vec::new(),
         }
     }

@@ -37,14 +37,10 @@ async fn run(cli: Cli) -> Result<(), Error> {
     let telemetry = telemetry.start().map_err(|error| Error::start(error.to_string()))?;
     let alone = cli.seed.node();
     if alone.is_some() && cli.command.is_some() {
-        return Err(Error::start(
-            "--cluster before a command runs a node by itself: write `orders node --cluster`",
-        ));
+        return Err(Error::start("--cluster cannot come before a command: use `orders node --cluster`"));
     }
     if cli.data.is_some() && cli.command.is_some() {
-        return Err(Error::start(
-            "--data before a command is for no command: write `orders demo --data FILE`",
-        ));
+        return Err(Error::start("--data cannot come before a command: use `orders demo --data FILE`"));
     }
     let demo_flags = DemoFlags { data: cli.data, ..DemoFlags::default() };
     let otherwise = alone.map_or_else(|| Run::Demo(demo_flags), |node| Run::Node(Box::new(node)));
@@ -85,7 +81,7 @@ async fn one_node(flags: &NodeFlags, format: LogFormat, telemetry: &Telemetry) -
     let id = running.node().id().to_owned();
     say(format, &id, &format!("{id} listens on {}", running.address()));
     let report = running.run_until(signal()).await?;
-    say(format, &id, &format!("{id} ended: {report}"));
+    say(format, &id, &format!("{id} stopped: {report}"));
     Ok(())
 }
 
@@ -101,7 +97,7 @@ fn say(format: LogFormat, node: &str, line: &str) {
 fn print(text: &dyn Display) -> Result<(), Error> {
     match writeln!(std::io::stdout().lock(), "{text}") {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            Err(Error::start(format!("the standard output cannot be written: {error}")))
+            Err(Error::start(format!("failed to write to standard output: {error}")))
         }
         _ => Ok(()),
     }

@@ -130,7 +130,7 @@ pub enum OrderError {
     #[error("there is no order {0}")]
     NotFound(OrderId),
     /// It is on its way already.
-    #[error("the order {0} was shipped before")]
+    #[error("the order {0} was already shipped")]
     AlreadyShipped(OrderId),
     /// The orders cannot be reached.
     #[error("the orders cannot be reached now, try again later")]

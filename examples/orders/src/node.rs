@@ -48,7 +48,9 @@ async fn start_without_bus(settings: &Settings, metrics: Router) -> Result<Serve
     let effects = effects(settings)?;
     let http = http(settings, metrics).await?;
     let membership = Membership::start(settings).await?;
-    let Some(membership) = membership else { return Err(Error::start("the settings speak of no cluster")) };
+    let Some(membership) = membership else {
+        return Err(Error::start("the settings do not configure a cluster"));
+    };
     let (orders, feed) = (membership.orders(), EventFeed::default());
     let app = named(app(orders.clone(), feed.clone(), effects), settings);
     let app = membership.join(app, orders.clone());
@@ -111,10 +113,10 @@ async fn keepers(settings: &Settings, transport: &nats::Transport) -> Result<(St
     if let Some(pool) = database(settings)? {
         let connected = timeout(PREPARED_WITHIN, SqlOrders::connect(&pool)).await;
         let (stores, orders) = connected
-            .map_err(|_| Error::start("the database accepts connections and does not answer"))?
+            .map_err(|_| Error::start("the database accepts connections but does not respond"))?
             .map_err(start_error)?;
         if let Err(error) = orders.ping().await {
-            warn!(%error, "the orders cannot be reached, will keep trying");
+            warn!(%error, "the order store is unreachable; retrying");
         }
         return Ok((stores.into(), Arc::new(orders)));
     }
@@ -155,7 +157,7 @@ fn nats_config(
         }
         (Some(_), ..) => {
             return Err(Error::start(
-                "NATS takes a credentials file or a user with a password: give one of them",
+                "NATS takes either a credentials file or a user and password; set only one",
             ));
         }
     };
@@ -165,7 +167,9 @@ fn nats_config(
 fn database(Settings { redis, database, .. }: &Settings) -> Result<Option<PgPool>, Error> {
     let Some(url) = &database.url else { return Ok(None) };
     if redis.url.is_some() {
-        return Err(Error::start("Redis or a database keeps the orders: give one of --redis and --database"));
+        return Err(Error::start(
+            "orders are stored in either Redis or a database; set only one of --redis and --database",
+        ));
     }
     let is_postgres = ["postgres://", "postgresql://"].iter().any(|scheme| url.0.starts_with(scheme));
     let options = url.0.parse().ok().filter(|_| is_postgres).ok_or_else(|| {

@@ -52,7 +52,7 @@ pub fn node_config(namespace: &str) -> Config {
 pub async fn listen(address: &str, flag: &str) -> Result<TcpListener, Error> {
     TcpListener::bind(address).await.map_err(|error| {
         Error::start(format!(
-            "cannot listen on {address} ({error}): choose another one with {flag}, or stop the program that has it"
+            "cannot listen on {address} ({error}): choose another one with {flag}, or stop the program that uses it"
         ))
     })
 }

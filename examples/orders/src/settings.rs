@@ -43,10 +43,10 @@ pub struct Settings {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Handles messages and answers over HTTP.
+    /// Handles messages and serves the HTTP API.
     #[default]
     Api,
-    /// Handles messages; over HTTP it tells its health alone.
+    /// Handles messages and serves only health checks over HTTP.
     Worker,
 }
 
@@ -227,7 +227,7 @@ impl Settings {
         overrides: impl IntoIterator<Item = (&'static str, Value)>,
     ) -> Result<Self, String> {
         let source = if source.is_empty() { String::new() } else { format!(" {source}") };
-        let unusable = |why: String| format!("the configuration{source} cannot be used: {why}");
+        let unusable = |why: String| format!("invalid configuration{source}: {why}");
         let file = config_file::toml(text).map_err(&unusable)?;
         let mut figment =
             Figment::from(Serialized::defaults(Self::default())).merge(Serialized::defaults(file));
@@ -257,5 +257,5 @@ impl Settings {
 
 fn read(file: &Path, what: &str) -> Result<String, String> {
     std::fs::read_to_string(file)
-        .map_err(|error| format!("the {what} {} cannot be read: {error}", file.display()))
+        .map_err(|error| format!("failed to read the {what} {}: {error}", file.display()))
 }

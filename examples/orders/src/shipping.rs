@@ -185,11 +185,11 @@ fn fence(cx: &Context) -> Fence {
 /// Why a number could not be given out. It is known by then whether it was.
 #[derive(Debug, thiserror::Error)]
 enum Failed {
-    #[error("the cluster: {0}")]
+    #[error("cluster error: {0}")]
     Cluster(Error),
-    #[error("what the cluster keeps: {0}")]
+    #[error("invalid data in the cluster: {0}")]
     Content(serde_json::Error),
-    #[error("another leader gave out numbers at the same time, again and again")]
+    #[error("failed to assign a shipping number: repeated conflicts with another leader")]
     Overtaken,
     #[error(transparent)]
     Orders(#[from] StoreError),

@@ -101,7 +101,7 @@ proptest! {
     fn noise_is_refused_with_one_sentence_or_read(noise in noise()) {
         match Settings::from_toml(&noise, "orders.toml", []) {
             Err(error) => {
-                prop_assert!(error.starts_with("the configuration orders.toml cannot be used: "), "{}", error);
+                prop_assert!(error.starts_with("invalid configuration orders.toml: "), "{}", error);
             }
             Ok(settings) => {
                 let again = Settings::from_toml(&file(&settings), "again.toml", []);

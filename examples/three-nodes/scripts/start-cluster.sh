@@ -58,7 +58,7 @@ done
 for number in 1 2 3; do start "$number"; done
 for number in 1 2 3; do
     for ((tries = 0; ; tries++)); do
-        kill -0 "${started[number - 1]}" 2>/dev/null || die "node $number ended at its start"
+        kill -0 "${started[number - 1]}" 2>/dev/null || die "node $number exited at startup"
         if has_role "$number"; then break; fi
         [ "$tries" -lt 300 ] || die "node $number found no leader"
         sleep 0.1

@@ -110,7 +110,7 @@ async fn read(
     let value = found.ok_or_else(|| not_found(&key))?;
     // Only texts are written here. Another service of the cluster may have put something else.
     let value = String::from_utf8(value.bytes.into())
-        .map_err(|_| ProblemDetails::new(StatusCode::INTERNAL_SERVER_ERROR, "the value is no text"))?;
+        .map_err(|_| ProblemDetails::new(StatusCode::INTERNAL_SERVER_ERROR, "the value is not text"))?;
     Ok(Json(Found { value }))
 }
 
@@ -131,7 +131,7 @@ fn in_path(key: Result<Path<String>, PathRejection>) -> Result<String, ProblemDe
 }
 
 fn not_found(key: &str) -> ProblemDetails {
-    ProblemDetails::new(StatusCode::NOT_FOUND, format!("there is nothing under {key:?}")).code("kv.not-found")
+    ProblemDetails::new(StatusCode::NOT_FOUND, format!("the key {key:?} does not exist")).code("kv.not-found")
 }
 
 fn bad_body(rejection: &JsonRejection) -> ProblemDetails {

@@ -13,37 +13,35 @@ const PORT_BASE: u16 = 8080;
 /// Where health is told without `--health-port`: this and the node's number.
 const HEALTH_PORT_BASE: u16 = 10_000;
 
-/// One node of a replicated key-value store, with an HTTP API of its own and health checks for load balancers.
+/// One node of a replicated key-value store, with an HTTP API and health checks for load balancers.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "three-nodes-embedded", version)]
 pub struct Cli {
-    /// The configuration of the cluster, TOML or YAML, with or without its ending: `config/n1`, say.
+    /// The cluster's configuration file, TOML or YAML, such as `config/n1`. The extension is optional.
     #[arg(long, value_name = "FILE", env = "CONFIG_PATH")]
     pub config_path: PathBuf,
-    /// Where the key-value store is served. 0 takes a free port. [default: 8080 and the node's number]
+    /// The port of the key-value API. 0 picks a free port. [default: 8080 plus the node's ID]
     #[arg(long, env = "PORT")]
     pub port: Option<u16>,
-    /// Where `/primary`, `/replica` and `/health` are served. 0 takes a free port. [default: 10000 and the node's
-    /// number]
+    /// The port of `/primary`, `/replica` and `/health`. 0 picks a free port. [default: 10000 plus the node's ID]
     #[arg(long, env = "HEALTH_PORT")]
     pub health_port: Option<u16>,
-    /// Where other nodes are heard, in place of the port of `listen_address`.
+    /// The Raft port. Overrides the port of `listen_address`.
     #[arg(long, env = "RAFT_PORT")]
     pub raft_port: Option<u16>,
-    /// The address of both HTTP ports. 0.0.0.0 serves all networks: the API has no password.
+    /// The address of both HTTP ports. 0.0.0.0 exposes the API, which has no authentication, on all networks.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1", env = "HOST")]
     pub host: String,
-    /// Where the log and the snapshots are kept when the configuration says nothing. [default: db/ and the node's
-    /// number]
+    /// The directory for the log and snapshots, unless the configuration sets one. [default: db/ and the node's ID]
     #[arg(long, value_name = "DIRECTORY", env = "DATA_DIR")]
     pub data_dir: Option<PathBuf>,
-    /// Goes on serving for so long after it was told to stop, while `/primary` and `/replica` say so.
+    /// How long to keep serving after a stop signal, while `/primary` and `/replica` report not ready.
     #[arg(long, value_name = "DURATION", default_value = "500ms", env = "DRAIN_DELAY", value_parser = duration)]
     pub drain_delay: Duration,
-    /// Which log lines are written, such as `info` or `warn,convoke_cluster=debug`.
+    /// The log filter, such as `info` or `warn,convoke_cluster=debug`.
     #[arg(long, value_name = "FILTER", default_value = "info,openraft=error", env = "RUST_LOG")]
     pub log: String,
-    /// How log lines look: `text` or `json`.
+    /// The log format: `text` or `json`.
     #[arg(long, default_value_t, env = "LOG_FORMAT")]
     pub log_format: LogFormat,
 }

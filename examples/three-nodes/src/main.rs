@@ -27,7 +27,7 @@ async fn run(cli: &Cli) -> Result<(), String> {
     let line = format!("{name} serves http://{api}, health at http://{health}, other nodes at {raft}");
     say(cli.log_format, &line);
     let aborted = running.run_until(convoke::signal()).await?;
-    say(cli.log_format, &format!("{name} ended; HTTP requests cut off: {aborted}"));
+    say(cli.log_format, &format!("{name} stopped; HTTP requests aborted: {aborted}"));
     telemetry.stop().await;
     Ok(())
 }

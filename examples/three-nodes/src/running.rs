@@ -49,7 +49,7 @@ impl Running {
         let Config { node_id, consistency, forward_timeout, leave_timeout, .. } = config;
         let name = node_id.map_or_else(|| "node".to_owned(), |id| format!("node {id}"));
         let cluster = Cluster::start(config).await.map_err(|error| not_started(&error))?;
-        let raft = cluster.listens().ok_or("the cluster does not listen")?;
+        let raft = cluster.listens().ok_or("the cluster node is not listening")?;
         let standing = Health::new(cluster.clone());
         let routes = Api::new(cluster.kv(), consistency, forward_timeout).router(node_id);
         let limits = ServeConfig::default()
@@ -134,7 +134,7 @@ fn not_started(error: &convoke_cluster::Error) -> String {
     let source = error.source().and_then(|source| source.downcast_ref::<io::Error>());
     match source.map(io::Error::kind) {
         Some(io::ErrorKind::AddrInUse) => {
-            format!("{error}: choose another port with --raft-port, or stop the program that has it")
+            format!("{error}: choose another port with --raft-port, or stop the program that uses it")
         }
         _ => error.to_string(),
     }
@@ -144,7 +144,7 @@ fn not_started(error: &convoke_cluster::Error) -> String {
 async fn listen(address: &str, flag: &str) -> Result<TcpListener, String> {
     TcpListener::bind(address).await.map_err(|error| {
         format!(
-            "cannot listen on {address} ({error}): choose another port with {flag}, or stop the program that has it"
+            "cannot listen on {address} ({error}): choose another port with {flag}, or stop the program that uses it"
         )
     })
 }

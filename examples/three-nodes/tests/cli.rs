@@ -78,7 +78,7 @@ fn a_flag_that_is_wrong_is_named() {
 #[test]
 fn a_configuration_that_is_missing_or_wrong_is_told_with_its_place() {
     let empty = tempfile::tempdir().expect("a directory");
-    check_refused(empty.path(), &FREE, 1, &["--config-path n1", "cannot be read"]);
+    check_refused(empty.path(), &FREE, 1, &["--config-path n1", "failed to read"]);
     let check = |from: &str, to: &str, expected: &[&str]| {
         let directory = with_config(|config| {
             assert!(config.contains(from), "{from} is in the file");

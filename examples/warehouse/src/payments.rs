@@ -29,7 +29,7 @@ pub fn routes() -> Router<Mediator> {
 #[handler]
 async fn charge(cmd: Charge, cx: &Context, State(redis): State<Connection>) -> Outcome<Charge> {
     if !Bank(redis).charge(cx.id(), cmd.cents).await? {
-        Err(Rejection::conflict("payment.refused", "the bank refuses so much at once"))?;
+        Err(Rejection::conflict("payment.refused", "the amount exceeds the bank's limit"))?;
     }
     Ok(())
 }

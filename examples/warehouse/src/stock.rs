@@ -54,7 +54,7 @@ async fn reserve(cmd: ReserveStock, cx: &Context, State(redis): State<Connection
     let there: Option<i64> = redis.query(redis::cmd("GET").arg(&key)).await?;
     let there = there.unwrap_or(0);
     if there < wanted {
-        Err(Rejection::conflict("stock.short", format!("{wanted} are wanted, {there} are there")))?;
+        Err(Rejection::conflict("stock.short", format!("{wanted} requested, but only {there} in stock")))?;
     }
     // Written with the outcome and the event, or not at all. When another node was faster, this runs again.
     cx.commit_with(Commit::new().if_at_least(&key, wanted).add(&key, -wanted))?;
@@ -72,7 +72,7 @@ async fn count(event: StockChanged, State(quantities): State<Quantities>) -> Han
 
 #[handler]
 async fn get(ask: GetStock, State(quantities): State<Quantities>) -> Outcome<GetStock> {
-    let unknown = || Rejection::not_found("stock.unknown", format!("there was never any {}", ask.sku));
+    let unknown = || Rejection::not_found("stock.unknown", format!("unknown item {}", ask.sku));
     Ok(*quantities.lock().get(&ask.sku).ok_or_else(unknown)?)
 }
 

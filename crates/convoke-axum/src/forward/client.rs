@@ -127,22 +127,25 @@ impl HttpForwarder {
     fn url(&self, leader: &LeaderInfo) -> Result<Uri, TransportError> {
         let refused = |text: String| Err(TransportError::new(TransportErrorKind::Refused, text));
         let Some(http) = leader.http.as_deref() else {
-            return refused(format!("the leader {} has no HTTP address: give its node one", leader.node));
+            return refused(format!(
+                "the leader {} has no HTTP address; configure one on that node",
+                leader.node
+            ));
         };
         let url: Uri = match format!("{}{PATH}", http.trim_end_matches('/')).parse() {
             Ok(url) => url,
-            Err(error) => return refused(format!("the leader's address {http}: {error}")),
+            Err(error) => return refused(format!("invalid leader address {http}: {error}")),
         };
         match url.scheme_str() {
             Some("https") if self.tls => Ok(url),
             Some("https") => refused(format!(
-                "the leader's address is {http}: give the forwarder its authority with `tls_ca`"
+                "the leader's address {http} uses TLS; set the forwarder's certificate authority with `tls_ca`"
             )),
             Some("http") if is_loopback(&url) => Ok(url),
             Some("http") => refused(format!(
-                "the cluster's secret is not sent to {http} without TLS: give the nodes certificates and `https://` addresses"
+                "cannot send the cluster secret to {http} without TLS; give the nodes certificates and `https://` addresses"
             )),
-            _ => refused(format!("the leader's address {http} begins with neither http:// nor https://")),
+            _ => refused(format!("the leader's address {http} must start with http:// or https://")),
         }
     }
 }
@@ -195,7 +198,10 @@ fn refusal(status: StatusCode, body: &[u8]) -> TransportError {
         StatusCode::NOT_FOUND => "; its router needs `forward_routes`",
         _ => "",
     };
-    TransportError::new(kind, format!("the leader's server answered {status}: {}{hint}", problem.detail))
+    TransportError::new(
+        kind,
+        format!("the leader's server responded with {status}: {}{hint}", problem.detail),
+    )
 }
 
 /// An error with its causes: the outermost says only that there was one.

@@ -54,7 +54,7 @@ where
     let places = Arc::new(Semaphore::new(REQUESTS_MAX));
     let handler = move |State(mediator): State<Mediator>, request: Request| async move {
         let Ok(_place) = places.try_acquire() else {
-            let detail = "more requests were forwarded to this node than it takes";
+            let detail = "too many requests were forwarded to this node";
             return Err(refusal(StatusCode::SERVICE_UNAVAILABLE, detail).retry_after(1));
         };
         answer(&mediator, request.into_body()).await
@@ -75,10 +75,10 @@ async fn read(body: Body, bytes_max: usize) -> Result<Bytes, ProblemDetails> {
     match timeout(BODY_TIMEOUT, Limited::new(body, bytes_max).collect()).await {
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            Err(refusal(StatusCode::PAYLOAD_TOO_LARGE, "the request is larger than this node takes"))
+            Err(refusal(StatusCode::PAYLOAD_TOO_LARGE, "the request exceeds this node's size limit"))
         }
         Ok(Err(_)) => Err(refusal(StatusCode::BAD_REQUEST, "the body ended early")),
-        Err(_) => Err(refusal(StatusCode::REQUEST_TIMEOUT, "the body took too long")),
+        Err(_) => Err(refusal(StatusCode::REQUEST_TIMEOUT, "timed out reading the request body")),
     }
 }
 

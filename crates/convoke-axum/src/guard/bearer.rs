@@ -44,14 +44,14 @@ where
         match token {
             "" => Err(GuardError("a bearer token must not be empty")),
             _ if !token.bytes().all(|b| b.is_ascii_graphic()) => Err(GuardError(
-                "a bearer token has visible ASCII characters only, without spaces or line ends",
+                "a bearer token must contain only visible ASCII characters, without spaces or line breaks",
             )),
             _ => Ok(digest_of(token.as_bytes())),
         }
     });
     let digests = digests.collect::<Result<Vec<_>, _>>()?;
     if digests.is_empty() {
-        return Err(GuardError("at least one bearer token is needed, or nobody could pass"));
+        return Err(GuardError("at least one bearer token is required"));
     }
     Ok(Bearer { tokens: Arc::new(BearerTokens(digests)) })
 }

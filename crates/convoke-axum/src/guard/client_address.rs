@@ -23,7 +23,7 @@ impl TrustedProxies {
         let proxies = proxies.into_iter().map(|text| proxy(text.as_ref().trim()));
         let proxies: Option<_> = proxies.collect();
         proxies.map(Self).ok_or(GuardError(
-            "a trusted proxy is an address such as 10.0.0.7, or a network such as 10.0.0.0/8",
+            "a trusted proxy must be an address such as 10.0.0.7, or a network such as 10.0.0.0/8",
         ))
     }
 

@@ -57,10 +57,10 @@ impl RateLimit {
 #[doc(alias = "throttle")]
 pub fn rate_limit(per_second: u32, burst: u32) -> Result<RateLimit, GuardError> {
     if per_second == 0 || burst == 0 {
-        return Err(GuardError("a rate limit of zero lets nobody in: give at least 1"));
+        return Err(GuardError("a rate limit must be at least 1 request per second"));
     }
     if per_second > 1_000_000 {
-        return Err(GuardError("a rate limit is at most 1000000 requests per second"));
+        return Err(GuardError("a rate limit must be at most 1000000 requests per second"));
     }
     let rate = RequestRate::new(per_second, burst);
     let table =
@@ -88,7 +88,7 @@ impl RequestCheck for RateLimit {
         let mut table = self.table.lock();
         table.take(client, Instant::now()).map_err(|wait| {
             let seconds = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
-            ProblemDetails::new(StatusCode::TOO_MANY_REQUESTS, "more requests than one client may make")
+            ProblemDetails::new(StatusCode::TOO_MANY_REQUESTS, "this client exceeded the rate limit")
                 .code("rate-limited")
                 .executed(Executed::No)
                 .retry_after(seconds.max(1))

@@ -43,7 +43,7 @@ fn write(ApiOperation { path, route, .. }: &ApiOperation, contracts: &Contracts)
         parameters.extend(resolved.into_iter().flat_map(query_parameters));
     }
     if route.is_idempotent {
-        let key = "The command runs once for each key: a repeated request gets the answer to the first.";
+        let key = "The command runs once per key. A retry returns the response to the first request.";
         let schema = json!({ "type": "string", "minLength": 1, "maxLength": Envelope::KEY_BYTES_MAX });
         let name = "Idempotency-Key";
         parameters.push(json!({ "name": name, "in": "header", "description": key, "schema": schema }));

@@ -13,16 +13,16 @@ pub(super) fn of(route: &RouteOperation, contract: Option<&MessageContract>) -> 
     responses.insert(route.status.as_str().to_owned(), reply(route, contract));
     let takes_body = route.place != MessagePlace::Query;
     let failures = [
-        (true, "400", "The message could not be read, or breaks one of its rules."),
-        (route.is_idempotent, "409", "An earlier request with this `Idempotency-Key` has not ended."),
-        (takes_body, "413", "The body is larger than the service takes."),
+        (true, "400", "The message could not be decoded, or failed validation."),
+        (route.is_idempotent, "409", "An earlier request with this `Idempotency-Key` is still in progress."),
+        (takes_body, "413", "The body exceeds the size limit."),
         (takes_body, "415", "The body is neither JSON nor MessagePack."),
         (route.is_idempotent, "422", "The `Idempotency-Key` was used with another payload."),
-        (route.is_refusable, "4XX", "The request was refused. `code` says why."),
-        (true, "500", "The request failed while it was carried out."),
-        (true, "502", "The connection to the node that handles this was lost: it may have been carried out."),
-        (true, "503", "Nothing was carried out. Ask again after the seconds in `Retry-After`."),
-        (true, "504", "There was no answer in time: the request may have been carried out."),
+        (route.is_refusable, "4XX", "The request was rejected. `code` gives the reason."),
+        (true, "500", "The handler failed."),
+        (true, "502", "The connection to the handling node was lost. The request may have been executed."),
+        (true, "503", "The request was not executed. Retry after the number of seconds in `Retry-After`."),
+        (true, "504", "The request timed out. It may have been executed."),
     ];
     for (_, status, description) in failures.into_iter().filter(|(happens, ..)| *happens) {
         let schema = json!({ "$ref": format!("#/components/schemas/{PROBLEM}") });
@@ -38,7 +38,7 @@ fn reply(route: &RouteOperation, contract: Option<&MessageContract>) -> Value {
         "required": ["id", "duplicate"],
         "properties": {
             "id": { "type": "string", "format": "uuid", "description": "The id of the stored command." },
-            "duplicate": { "type": "boolean", "description": "True if it was stored before." },
+            "duplicate": { "type": "boolean", "description": "True if the command was already stored." },
         },
     });
     let (description, schema) = match route.is_stored {
@@ -52,7 +52,7 @@ fn reply(route: &RouteOperation, contract: Option<&MessageContract>) -> Value {
     if route.has_location {
         let address = json!({ "type": "string" });
         reply["headers"] =
-            json!({ "Location": { "description": "The address of what was made.", "schema": address } });
+            json!({ "Location": { "description": "The URL of the created resource.", "schema": address } });
     }
     reply
 }
@@ -65,24 +65,24 @@ pub(super) fn json_content(schema: Option<&Value>) -> Value {
 /// The schema of [`ProblemDetails`](crate::ProblemDetails).
 pub(super) fn problem_schema() -> Value {
     let text = |description: &str| json!({ "type": "string", "description": description });
-    let field = json!({ "field": text("The path of the field."), "message": text("What is wrong.") });
+    let field = json!({ "field": text("The path of the field."), "message": text("The validation error.") });
     let field = json!({ "type": "object", "required": ["field", "message"], "properties": field });
     json!({
         "type": "object",
-        "description": "Why a request was not answered with a reply (RFC 9457).",
+        "description": "The details of an error (RFC 9457).",
         "required": ["type", "title", "status", "detail"],
         "properties": {
             "type": text("The kind of problem as a URI, or `about:blank`."),
-            "title": text("The kind of problem, for a person."),
+            "title": text("A human-readable summary of the kind of problem."),
             "status": { "type": "integer", "description": "The HTTP status." },
-            "detail": text("What went wrong this time."),
-            "code": text("A word that programs branch on."),
+            "detail": text("A description of this occurrence of the problem."),
+            "code": text("A machine-readable error code."),
             "executed": {
                 "enum": ["yes", "no", "unknown", "running"],
-                "description": "Whether the request was carried out.",
+                "description": "Whether the request was executed.",
             },
-            "leader": text("The address of the leader, when only that one handles the request."),
-            "errors": { "type": "array", "description": "The fields that are wrong.", "items": field },
+            "leader": text("The leader's address, if only the leader handles the request."),
+            "errors": { "type": "array", "description": "The invalid fields.", "items": field },
         },
     })
 }

@@ -45,39 +45,45 @@ fn of<E>(error: &SendError<E>) -> ProblemDetails {
             StatusCode::CONFLICT,
             "in-progress",
             "Still in progress",
-            "an earlier request with this Idempotency-Key has not ended: ask again for its result",
+            "an earlier request with this Idempotency-Key is still in progress; retry to get its result",
         )
         .retry_after(RETRY_AFTER_SECONDS),
-        SendError::NoHandler => away("no-handler", "No handler", "no node that handles this is reachable"),
-        SendError::Overloaded => away("overloaded", "Overloaded", "more requests are waiting than are taken"),
-        SendError::NotReady => {
-            away("not-ready", "Not ready", "the node still replays its views, and no other one answers")
+        SendError::NoHandler => {
+            away("no-handler", "No handler", "no node with a handler for this message is reachable")
         }
-        SendError::NotLeader { leader } => {
-            away("not-leader", "Not the leader", "only the leader handles this, and this node does not lead")
-                .leader(leader.as_deref())
-        }
+        SendError::Overloaded => away("overloaded", "Overloaded", "too many requests are waiting"),
+        SendError::NotReady => away(
+            "not-ready",
+            "Not ready",
+            "this node is still rebuilding its views, and no other node is available",
+        ),
+        SendError::NotLeader { leader } => away(
+            "not-leader",
+            "Not the leader",
+            "only the leader handles this request, and this node is not the leader",
+        )
+        .leader(leader.as_deref()),
         SendError::Unavailable(_) => {
-            away("unavailable", "Unavailable", "a store or broker that this needs is away")
+            away("unavailable", "Unavailable", "a required store or broker is unavailable")
         }
         SendError::Disconnected => named(
             StatusCode::BAD_GATEWAY,
             "disconnected",
             "Connection lost",
-            "the connection to the node that handles this was lost: it may have been carried out",
+            "the connection to the handling node was lost; the request may have been executed",
         ),
         SendError::TimedOut => named(
             StatusCode::GATEWAY_TIMEOUT,
             "timed-out",
-            "No answer in time",
-            "no answer in time: it may have been carried out",
+            "Timed out",
+            "the request timed out; it may have been executed",
         ),
         // A fault's text is for those who run the service: it may name tables, hosts and files.
         _ => named(
             StatusCode::INTERNAL_SERVER_ERROR,
             "faulted",
             "The handler failed",
-            "the request failed while it was being carried out",
+            "the request failed during execution",
         ),
     }
 }
@@ -89,7 +95,7 @@ fn of_invalid(invalid: &Invalid) -> ProblemDetails {
 
 /// Nothing ran, and another node or a later time may do.
 fn away(code: &str, title: &str, detail: &str) -> ProblemDetails {
-    let detail = format!("{detail}; nothing was carried out");
+    let detail = format!("{detail}; the request was not executed");
     named(StatusCode::SERVICE_UNAVAILABLE, code, title, &detail)
         .executed(Executed::No)
         .retry_after(RETRY_AFTER_SECONDS)

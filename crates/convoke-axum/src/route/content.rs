@@ -59,8 +59,7 @@ pub(super) async fn decode_and_keep<T: DeserializeOwned>(
 fn codec(headers: &HeaderMap) -> Result<Codec, ProblemDetails> {
     let content_type = headers.get(CONTENT_TYPE).map(|value| value.to_str().unwrap_or_default());
     content_type.and_then(Codec::from_content_type).ok_or_else(|| {
-        let found =
-            if content_type.is_some() { "this content type is not read here" } else { "no content type" };
+        let found = if content_type.is_some() { "unsupported content type" } else { "no content type" };
         ProblemDetails::new(
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
             format!("{found}: send application/json or application/msgpack"),
@@ -77,11 +76,11 @@ async fn read(request: Request, bytes_max: usize) -> Result<Bytes, ProblemDetail
         let mut cause = error.source();
         while let Some(source) = cause {
             if source.is::<LengthLimitError>() {
-                return too_long(&format!("the body may have at most {bytes_max} bytes"));
+                return too_long(&format!("the body exceeds the limit of {bytes_max} bytes"));
             }
             cause = source.source();
         }
-        ProblemDetails::new(StatusCode::BAD_REQUEST, "the body broke off").executed(Executed::No)
+        ProblemDetails::new(StatusCode::BAD_REQUEST, "the request body ended early").executed(Executed::No)
     })
 }
 

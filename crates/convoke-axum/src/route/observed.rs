@@ -20,7 +20,7 @@ static DURATION: LazyLock<Histogram<f64>> = LazyLock::new(|| {
     let duration = meter.f64_histogram("http.server.request.duration");
     duration
         .with_unit("s")
-        .with_description("how long requests take")
+        .with_description("HTTP request duration")
         .with_boundaries(DURATION_BUCKETS_SECONDS.to_vec())
         .build()
 });

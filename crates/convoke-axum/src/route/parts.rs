@@ -22,7 +22,7 @@ pub struct FromParts<F, A> {
 
 /// A function from extractors to a message. Implemented for closures and functions of up to four arguments.
 #[diagnostic::on_unimplemented(
-    message = "this does not make a message from a request",
+    message = "this function cannot build a message from a request",
     label = "not a function from axum extractors to a message",
     note = "write the type of each argument: `|Path(id): Path<u64>| ShipOrder {{ id }}`"
 )]
@@ -36,8 +36,8 @@ pub trait Make<A>: Clone + Send + Sync + 'static {
 
 /// A tuple of up to four axum extractors, of which the last may read the body.
 #[diagnostic::on_unimplemented(
-    message = "these cannot all be taken from a request",
-    note = "every argument is an axum extractor, and only the last one may read the body"
+    message = "these arguments cannot all be extracted from a request",
+    note = "every argument must be an axum extractor, and only the last one may read the body"
 )]
 pub trait Extractors<S, Via>: Sized + Send + 'static {
     /// Runs all extractors, or returns the error response of the first one that fails.

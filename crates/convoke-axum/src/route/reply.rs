@@ -95,7 +95,7 @@ fn note<E>(name: &str, failed: &SendError<E>) {
         SendError::Faulted(fault) => error!(name, fault = %redacted(fault), "a request failed"),
         SendError::Unavailable(what) => {
             if let Some(requests) = UNAVAILABLE.count() {
-                warn!(name, what = %redacted(what), requests, "requests were refused: unavailable");
+                warn!(name, what = %redacted(what), requests, "rejected requests because the service is unavailable");
             }
         }
         _ => {}
@@ -116,8 +116,8 @@ impl<T: Serialize + 'static> ReplyFormat<T> {
         let mut response =
             if is_empty::<T>() { Ok(Response::new(Body::empty())) } else { written(reply, codec) }
                 .unwrap_or_else(|error| {
-                    error!(name, %error, "a reply could not be written");
-                    let problem = "the request was carried out, but its reply could not be written";
+                    error!(name, %error, "failed to encode a reply");
+                    let problem = "the request was executed, but its reply could not be encoded";
                     let problem = ProblemDetails::new(StatusCode::INTERNAL_SERVER_ERROR, problem);
                     problem.code("faulted").executed(Executed::Yes).into_response()
                 });
@@ -129,7 +129,7 @@ impl<T: Serialize + 'static> ReplyFormat<T> {
             match HeaderValue::try_from(location(reply)) {
                 Ok(location) => _ = response.headers_mut().insert(LOCATION, location),
                 // The resource is there, so this is no reason to answer that something went wrong.
-                Err(error) => error!(name, %error, "a location cannot be a header"),
+                Err(error) => error!(name, %error, "the location is not a valid header value"),
             }
         }
         response.headers_mut().extend(self.headers.iter().cloned());

@@ -32,19 +32,22 @@ fn key<M: Message>(headers: &HeaderMap, caller: Option<&str>) -> Result<Option<S
         return Ok(None);
     }
     if !M::IDEMPOTENT {
-        let text = format!("`{}` is not idempotent, a repeat would run again: leave the header out", M::NAME);
+        let text =
+            format!("`{}` is not idempotent, so a retry would run it again; remove the header", M::NAME);
         return Err(bad_key(&text));
     }
     if values.next().is_some() {
-        return Err(bad_key("the header stands there more than once"));
+        return Err(bad_key("the header appears more than once"));
     }
-    let key = value.to_str().map_err(|_| bad_key("an idempotency key has visible ASCII characters only"))?;
+    let key = value
+        .to_str()
+        .map_err(|_| bad_key("an idempotency key must contain only visible ASCII characters"))?;
     Envelope::check_key(key).map_err(bad_key)?;
     let Some(caller) = caller else { return Ok(Some(key.to_owned())) };
     let own = key_of(caller, key);
     if own.len() > Envelope::KEY_BYTES_MAX {
         let most = Envelope::KEY_BYTES_MAX - (own.len() - key.len());
-        return Err(bad_key(&format!("an idempotency key has at most {most} characters here")));
+        return Err(bad_key(&format!("an idempotency key must have at most {most} characters")));
     }
     Ok(Some(own))
 }

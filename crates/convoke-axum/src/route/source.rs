@@ -12,8 +12,8 @@ use super::field;
 ///
 /// `Via` distinguishes the ways to extract, as in axum's own handlers.
 #[diagnostic::on_unimplemented(
-    message = "`{M}` cannot be made from a request this way",
-    note = "every argument of the function is an axum extractor, and only the last one may read the body"
+    message = "this function cannot build `{M}` from a request",
+    note = "every argument of the function must be an axum extractor, and only the last one may read the body"
 )]
 pub trait Source<M, S, Via>: Clone + Send + Sync + 'static {
     /// Builds the message, or returns an error response.

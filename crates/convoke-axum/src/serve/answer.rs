@@ -97,8 +97,8 @@ impl RequestAnswerer {
             }
             Err(_elapsed) => {
                 let timeout = limits.request_timeout();
-                tracing::warn!(%peer, ?timeout, "a handler took too long and was stopped");
-                let detail = format!("no answer within {timeout:?}; the request may have been carried out");
+                tracing::warn!(%peer, ?timeout, "a handler timed out and was cancelled");
+                let detail = format!("timed out after {timeout:?}; the request may have been executed");
                 unfinished(StatusCode::GATEWAY_TIMEOUT, detail)
             }
         }
@@ -120,11 +120,11 @@ async fn in_time<T>(handling: impl Future<Output = T>, limits: &RequestLimits) -
 fn refuse(cut: BodyCut, limits: &RequestLimits) -> Response {
     match cut {
         BodyCut::TooLong => {
-            let detail = format!("the body may have at most {} bytes", limits.body_bytes_max());
+            let detail = format!("the body exceeds the limit of {} bytes", limits.body_bytes_max());
             unread(StatusCode::PAYLOAD_TOO_LARGE, detail)
         }
         BodyCut::TooSlow => {
-            let what = if limits.progress_bytes().is_some() { "go on" } else { "arrive" };
+            let what = if limits.progress_bytes().is_some() { "make progress" } else { "arrive" };
             let detail = format!("the body did not {what} within {:?}", limits.body_timeout());
             unread(StatusCode::REQUEST_TIMEOUT, detail)
         }

@@ -133,7 +133,7 @@ impl ConnectionServer {
             handshake = handshake => match handshake {
                 Ok(Ok(stream)) => stream,
                 Ok(Err(error)) => return tracing::debug!(%peer, %error, "a TLS handshake failed"),
-                Err(_elapsed) => return tracing::debug!(%peer, "a TLS handshake took too long"),
+                Err(_elapsed) => return tracing::debug!(%peer, "a TLS handshake timed out"),
             },
             // No request has been made yet.
             _ = ServerStage::after(&mut placed.stage, ServerStage::Running) => return,
@@ -192,7 +192,7 @@ impl ConnectionServer {
                     connection.as_mut().graceful_shutdown();
                 }
                 () = poll_fn(|cx| activity.poll_closed(cx)) => {
-                    tracing::debug!(%peer, "a connection was closed for others");
+                    tracing::debug!(%peer, "evicted a connection to make room for a new one");
                     break;
                 }
                 phase = until_overdue(&activity, overdue.as_mut()), if !idle_ended => match phase {
@@ -201,7 +201,7 @@ impl ConnectionServer {
                         connection.as_mut().graceful_shutdown();
                     }
                     ConnectionPhase::New | ConnectionPhase::Head | ConnectionPhase::Busy => {
-                        tracing::debug!(%peer, "a request's head took too long");
+                        tracing::debug!(%peer, "timed out reading request headers");
                         break;
                     }
                 },

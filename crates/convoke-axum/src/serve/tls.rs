@@ -41,7 +41,7 @@ fn client_verifier(
     path: &Path,
     provider: Arc<CryptoProvider>,
 ) -> Result<Arc<dyn ClientCertVerifier>, ServeError> {
-    const WHAT: &str = "client authorities";
+    const WHAT: &str = "client certificate authorities";
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path, WHAT)? {
         roots.add(certificate).map_err(|error| wrong_file(WHAT, path, &error.to_string()))?;
@@ -65,11 +65,11 @@ pub(crate) fn certificates(path: &Path, what: &str) -> Result<Vec<CertificateDer
 fn reason(error: PemError, wanted: &str) -> String {
     match error {
         PemError::Io(error) => error.to_string(),
-        PemError::NoItemsFound => format!("it holds no {wanted} in PEM form"),
+        PemError::NoItemsFound => format!("the file contains no {wanted} in PEM format"),
         PemError::MissingSectionEnd { .. } => "a PEM section has no end line".to_owned(),
         PemError::IllegalSectionStart { .. } => "a PEM section's first line is malformed".to_owned(),
         PemError::Base64Decode(_) => "a PEM section is not base64".to_owned(),
-        _ => "it is not in PEM form".to_owned(),
+        _ => "the file is not in PEM format".to_owned(),
     }
 }
 

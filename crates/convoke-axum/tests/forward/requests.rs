@@ -117,7 +117,10 @@ async fn a_leader_without_an_address_is_a_sentence() {
     elections.member("n2");
     elections.elect("n2");
     let failed = n1.node.mediator().send(number("o")).await.unwrap_err();
-    assert_eq!(failed.to_string(), "unavailable: the leader n2 has no HTTP address: give its node one");
+    assert_eq!(
+        failed.to_string(),
+        "unavailable: the leader n2 has no HTTP address; configure one on that node"
+    );
 }
 
 #[tokio::test]
@@ -145,7 +148,7 @@ async fn tls_is_spoken_with_a_leader_whose_authority_is_trusted() {
     elections.elect("n2");
     assert_eq!(n1.node.mediator().send(number("o")).await.unwrap().node, "n2");
     let refused = n3.node.mediator().send(number("o")).await.unwrap_err();
-    assert!(refused.to_string().contains("give the forwarder its authority"), "{refused}");
+    assert!(refused.to_string().contains("set the forwarder's certificate authority"), "{refused}");
     assert_eq!(n2.runs(), 1);
     assert!(HttpForwarder::new(SECRET).unwrap().tls_ca(secret).is_err(), "a key is no authority");
 }

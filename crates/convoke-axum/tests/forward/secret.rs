@@ -57,7 +57,7 @@ async fn the_secret_leaves_the_machine_over_tls_alone() {
         let (_elections, n1) = following(url.to_owned()).await;
         let refused = n1.node.mediator().send(number("o")).await.unwrap_err();
         assert_eq!(refused.executed(), Executed::No);
-        let text = format!("the cluster's secret is not sent to {url} without TLS");
+        let text = format!("cannot send the cluster secret to {url} without TLS");
         assert!(refused.to_string().contains(&text), "{refused}");
     }
 }

@@ -73,7 +73,7 @@ async fn json_of_the_wrong_shape_is_refused_with_its_field() {
 async fn a_body_beyond_the_limits_is_refused_unread() {
     let (_node, router) = start().await;
     let long = format!(r#"{{"customerId": "{}", "items": []}}"#, "a".repeat(10 * 1024 * 1024));
-    detail(&post(&router, "/orders", long).await, 413, "at most 1048576 bytes");
+    detail(&post(&router, "/orders", long).await, 413, "limit of 1048576 bytes");
     let deep = format!("{}{}", "[".repeat(100), "]".repeat(100));
     detail(&post(&router, "/orders", deep).await, 400, "64 levels");
 }

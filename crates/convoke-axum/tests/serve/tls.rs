@@ -148,14 +148,17 @@ async fn a_wrong_file_ends_the_start_with_its_name_and_what_is_wrong_with_it() {
     let error = start_error(TlsConfig::new(&cert, &cert)).await;
     assert_eq!(
         error,
-        format!("cannot use the TLS private key {}: it holds no private key in PEM form", cert.display())
+        format!(
+            "cannot use the TLS private key {}: the file contains no private key in PEM format",
+            cert.display()
+        )
     );
 
     let error = start_error(TlsConfig::new(&key, &key)).await;
     assert_eq!(
         error,
         format!(
-            "cannot use the TLS certificate chain {}: it holds no certificate in PEM form",
+            "cannot use the TLS certificate chain {}: the file contains no certificate in PEM format",
             key.display()
         )
     );
@@ -166,5 +169,5 @@ async fn a_wrong_file_ends_the_start_with_its_name_and_what_is_wrong_with_it() {
     assert!(error.contains(&foreign.display().to_string()), "{error}");
 
     let error = start_error(identity.config().client_ca(&missing)).await;
-    assert!(error.contains("client authorities") && error.contains("missing.pem"), "{error}");
+    assert!(error.contains("client certificate authorities") && error.contains("missing.pem"), "{error}");
 }

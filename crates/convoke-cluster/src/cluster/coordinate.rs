@@ -65,9 +65,9 @@ impl ClusterInner {
     async fn hand_over(&self, deadline: Instant) {
         let Some(node) = self.running().filter(|node| node.leading().term_here().is_some()) else { return };
         match timeout_at(deadline, node.transfer_here(None, deadline)).await {
-            Ok(Ok(to)) => tracing::info!(to, "leadership was handed over"),
-            Ok(Err(reply)) => tracing::warn!(?reply, "leadership was not handed over"),
-            Err(_) => tracing::warn!("leadership was not handed over in time"),
+            Ok(Ok(to)) => tracing::info!(to, "transferred leadership"),
+            Ok(Err(reply)) => tracing::warn!(?reply, "failed to transfer leadership"),
+            Err(_) => tracing::warn!("timed out transferring leadership"),
         }
     }
 

@@ -52,24 +52,24 @@ impl ClusterInner {
         let request = frame::request(&request)?;
         if request.len() > REQUEST_BYTES_MAX {
             let text = format!(
-                "{} bytes are more than the {REQUEST_BYTES_MAX} that members exchange",
+                "the request has {} bytes, and the limit between members is {REQUEST_BYTES_MAX}",
                 request.len()
             );
             return Err(TransportError::new(TransportErrorKind::TooLarge, text));
         }
         let node = self.node(deadline).await.map_err(failed)?;
         let KnownLeader::There { id, member, .. } = node.leading() else {
-            let text = format!("{leader} leads no more");
+            let text = format!("{leader} is no longer the leader");
             return Err(TransportError::new(TransportErrorKind::Unavailable, text));
         };
         match node.ask(id, &member, MemberRequest::Handle(request), deadline).await.map_err(failed)? {
             MemberResponse::Handled(answer) => frame::read_answer(&answer, &self.application.limits()),
             MemberResponse::NotLeader(_) => {
-                let text = format!("{leader} leads no more");
+                let text = format!("{leader} is no longer the leader");
                 Err(TransportError::new(TransportErrorKind::Unavailable, text))
             }
             MemberResponse::Failed { kind, message } => Err(failed(Error::new(kind, message))),
-            other => Err(failed(Error::refused(format!("{leader} answered what nobody asked: {other:?}")))),
+            other => Err(failed(Error::refused(format!("unexpected reply from {leader}: {other:?}")))),
         }
     }
 }

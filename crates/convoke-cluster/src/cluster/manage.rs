@@ -146,6 +146,6 @@ impl ClusterInner {
 async fn made(node: &RaftNode, change: &MembershipChange, deadline: Instant) -> Result<NodeId, Error> {
     match node.at_leader(|| MemberRequest::Change(change.clone()), deadline).await? {
         MemberResponse::Changed(id) => Ok(id),
-        other => Err(Error::unavailable(format!("the leader's answer fits no question of ours: {other:?}"))),
+        other => Err(Error::unavailable(format!("unexpected reply from the leader: {other:?}"))),
     }
 }

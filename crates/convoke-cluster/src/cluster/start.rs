@@ -84,7 +84,7 @@ impl<M: StateMachine> Cluster<M> {
         peer: SocketAddr,
     ) {
         if self.inner.config.is_open() && !peer.ip().to_canonical().is_loopback() {
-            tracing::warn!(%peer, "a member's connection was refused: give all members `secret` or `tls`, and they may come from other machines");
+            tracing::warn!(%peer, "rejected a member's connection; set `secret` or `tls` on all members to allow connections from other machines");
             return;
         }
         self.inner.server.serve(Box::new(wire), &peer.to_string()).await;
@@ -102,18 +102,14 @@ impl ClusterInner {
         config.check()?;
         if let Some(lease) = config.lease.filter(|lease| *lease > config.timing.lease()) {
             let clamped = config.timing.lease();
-            tracing::warn!(
-                ?lease,
-                ?clamped,
-                "the election timeout allows no longer lease, so it is shortened"
-            );
+            tracing::warn!(?lease, ?clamped, "shortened the lease to fit the election timeout");
         }
         let tls = config.tls.as_ref().map(MemberTls::open).transpose()?;
         // Members that meet at HTTP servers have no port of their own.
         let socket = if config.upgraded { None } else { Some(listen(&config.listen).await?) };
         let listens = socket.as_ref().map(TcpListener::local_addr).transpose().map_err(disk_failed)?;
         if let Some(listens) = listens.filter(|listens| config.is_open() && !listens.ip().is_loopback()) {
-            tracing::warn!(%listens, "no secret and no TLS: whoever reaches this port can pretend to be a member");
+            tracing::warn!(%listens, "no secret and no TLS: any client that reaches this port can impersonate a member");
         }
         let address = config.address(listens);
         let name = config.name(&address);
@@ -177,7 +173,9 @@ impl ClusterInner {
         let server = net.server(Arc::clone(&door) as _);
         let system = Arc::new(RwLock::new(state));
         let (applied, applied_here) = watch::channel(0);
-        let phase = watch::Sender::new(NodePhase::Waiting("this node looks for its place".to_owned()));
+        let phase = watch::Sender::new(NodePhase::Waiting(
+            "this node is bootstrapping or joining the cluster".to_owned(),
+        ));
         let leadership = tokio::sync::watch::Sender::new(Leadership::NoLeader);
         let application = ForwardedHandler::default();
         let members_at = watch::Sender::new(BTreeSet::new());
@@ -240,7 +238,7 @@ async fn listen(address: &str) -> Result<TcpListener, Error> {
                 sleep(LISTEN_WAIT_STEP).await;
             }
             Err(error) => {
-                let text = format!("`listen_address` {address:?} cannot be listened at: {error}");
+                let text = format!("failed to listen on `listen_address` {address:?}: {error}");
                 return Err(Error::config(text).because(error));
             }
         }

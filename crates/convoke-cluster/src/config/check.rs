@@ -61,8 +61,8 @@ impl Config {
         let anywhere = ["0.0.0.0:", "[::]:"].iter().any(|host| self.listen.starts_with(host));
         if anywhere && self.advertise.is_none() && !self.join.is_empty() {
             problems.push(format!(
-                "`listen_address` is {:?}, which nobody can connect to: say with `advertise_address` where others \
-                 reach this node",
+                "`listen_address` is {:?}, which other nodes cannot connect to: set `advertise_address` to \
+                 an address they can reach",
                 self.listen
             ));
         }
@@ -76,20 +76,20 @@ impl Config {
     fn founder_problems(&self, problems: &mut Vec<String>) {
         if !self.founders.is_empty() && !self.join.is_empty() {
             problems.push(
-                "both `initial_cluster` (or `members`) and `join` are given: a founder does not join, so keep one of \
-                 them"
+                "both `initial_cluster` (or `members`) and `join` are set: an initial member does not \
+                 join, so keep only one"
                     .to_owned(),
             );
         }
         if self.founders.len() > FOUNDERS_MAX {
             problems.push(format!(
-                "`initial_cluster` has {} members: begin with at most {FOUNDERS_MAX}, three or five are usual",
+                "`initial_cluster` has {} members: use at most {FOUNDERS_MAX}; three or five are usual",
                 self.founders.len()
             ));
         }
         match self.node_id {
             None if !self.founders.is_empty() => problems
-                .push("`node_id` is missing: say which member of `initial_cluster` this node is".to_owned()),
+                .push("`node_id` is missing: set it to this node's ID in `initial_cluster`".to_owned()),
             Some(id) if !self.founders.is_empty() && !self.founders.contains_key(&id) => {
                 problems.push(format!(
                     "`node_id` is {id}, which is not in `initial_cluster`: use one of {:?}",
@@ -97,7 +97,7 @@ impl Config {
                 ))
             }
             Some(id) if self.founders.is_empty() && !self.join.is_empty() => problems.push(format!(
-                "`node_id` is {id}, and this node joins: leave it out, the cluster gives the number"
+                "`node_id` is {id}, but this node joins a cluster: remove it, because the cluster assigns the ID"
             )),
             _ => {}
         }
@@ -111,13 +111,13 @@ impl Config {
         }
         if self.founders.len() != 1 {
             problems.push(
-                "`recover_from` is given, and `initial_cluster` is not this node alone: the others join what it begins"
+                "`recover_from` is set, so `initial_cluster` must list only this node: the other nodes join it afterwards"
                     .to_owned(),
             );
         }
         if self.path.is_none() {
             problems.push(
-                "`recover_from` is given without `persistent_state_path`: say where what is recovered is kept"
+                "`recover_from` is set without `persistent_state_path`: set the directory for the recovered state"
                     .to_owned(),
             );
         }
@@ -139,7 +139,7 @@ impl Config {
             }
             if !addresses.insert(&member.raft) {
                 problems.push(format!(
-                    "`initial_cluster` has the address {:?} twice: each member has its own",
+                    "`initial_cluster` has the address {:?} twice: give each member a unique address",
                     member.raft
                 ));
             }
@@ -150,8 +150,8 @@ impl Config {
         let shortest = self.timing.heartbeat_interval * 2;
         if let Some(lease) = self.lease.filter(|lease| *lease < shortest) {
             problems.push(format!(
-                "`lease_duration_ms` is {lease:?}: make it at least {shortest:?}, twice `heartbeat_interval`, or it \
-                 ends between two heartbeats"
+                "`lease_duration_ms` is {lease:?}: make it at least {shortest:?}, twice \
+                 `heartbeat_interval`, or it expires between heartbeats"
             ));
         }
     }
@@ -162,10 +162,7 @@ impl Config {
                 problems.push(text.to_owned());
             }
         };
-        check(
-            !self.forward_timeout.is_zero(),
-            "`forward_timeout` is zero: give the leader some time, such as 5s",
-        );
+        check(!self.forward_timeout.is_zero(), "`forward_timeout` is zero: use a duration such as 5s");
         check(
             (1..=COMMAND_BYTES_MAX).contains(&self.command_bytes_max),
             "`command_bytes_max` is out of range: use 1 to 3145728 (3 MiB)",
@@ -188,7 +185,7 @@ impl Config {
 }
 
 pub(super) fn wrong(problems: &[String]) -> Error {
-    Error::config(format!("the cluster's configuration is wrong:\n- {}", problems.join("\n- ")))
+    Error::config(format!("invalid cluster configuration:\n- {}", problems.join("\n- ")))
 }
 
 /// Returns `true` if the address is `host:port`. Names are not looked up: they may be known only later.
@@ -257,14 +254,14 @@ mod tests {
             &[
                 "`name` of the cluster",
                 "`join` is \"somewhere\": write `host:port`",
-                "`listen_address` is \"0.0.0.0:9081\", which nobody can connect to",
+                "`listen_address` is \"0.0.0.0:9081\", which other nodes cannot connect to",
                 "`http_address` is \"10.0.0.1\": write a base URL",
                 "both `initial_cluster` (or `members`) and `join`",
                 "`node_id` is 4, which is not in `initial_cluster`",
                 "has the id 1000: number its members from 1 to 999",
                 "has the address \"10.0.0.1:9081\" twice",
                 "`election_timeout` begins at 150ms: it must be at least twice",
-                "`election_timeout` ends at 150ms: make it at least a quarter longer",
+                "`election_timeout` ends at 150ms: make it at least 25% above its minimum",
                 "`lease_duration_ms` is 100ms: make it at least 400ms",
                 "`forward_timeout` is zero",
                 "`command_bytes_max` is out of range",
@@ -282,13 +279,13 @@ mod tests {
         let mut config = founder_of_three();
         config.node_id = None;
         check(&config, &["`node_id` is missing"]);
-        check(&Config::new("127.0.0.1:0").join("a:1").node_id(7), &["leave it out"]);
+        check(&Config::new("127.0.0.1:0").join("a:1").node_id(7), &["remove it"]);
     }
 
     #[test]
     fn what_is_recovered_is_recovered_by_one_node_to_its_disk() {
         let config = founder_of_three().recover_from("db/1");
-        check(&config, &["`initial_cluster` is not this node alone", "without `persistent_state_path`"]);
+        check(&config, &["`initial_cluster` must list only this node", "without `persistent_state_path`"]);
         let alone = Config::new("10.0.0.1:9081").node_id(1).founder(1, Member::new("n1", "10.0.0.1:9081"));
         check(&alone.persistent("db/new").recover_from("db/1").recover_from("db/2"), &[]);
     }

@@ -170,7 +170,7 @@ impl ClusterSection {
             && (self.local_node_endpoint.is_some() || !self.members.is_empty())
         {
             problems.push(
-                "both `initial_cluster` and `members` (or `local_node_endpoint`) are given: keep one of them"
+                "both `initial_cluster` and `members` (or `local_node_endpoint`) are set: keep only one"
                     .to_owned(),
             );
         }
@@ -184,7 +184,7 @@ impl ClusterSection {
             };
             if config.founders.insert(founder.id, member).is_some() {
                 problems.push(format!(
-                    "`initial_cluster` has the id {} twice: each member has its own",
+                    "`initial_cluster` has the id {} twice: give each member a unique ID",
                     founder.id
                 ));
             }
@@ -199,7 +199,8 @@ impl ClusterSection {
         let Some(local) = self.local_node_endpoint.as_deref().map(NodeEndpoint::of) else {
             if !self.members.is_empty() {
                 problems.push(
-                    "`members` are given without `local_node_endpoint`: say where this node is".to_owned(),
+                    "`members` is set without `local_node_endpoint`: set it to this node's address"
+                        .to_owned(),
                 );
             }
             return;
@@ -215,7 +216,7 @@ impl ClusterSection {
         all.insert(local.raft.clone(), local.http.clone());
         if all.keys().any(|raft| !is_address(raft, false)) {
             problems.push(
-                "`local_node_endpoint` and `members` are `host:port` or `http://host:port`, each with its port".to_owned(),
+                "`local_node_endpoint` and `members` must be `host:port` or `http://host:port`, including the port".to_owned(),
             );
         }
         for (id, (raft, http)) in (1..).zip(all) {

@@ -68,7 +68,7 @@ impl Config {
         }
         let file: ConfigFile = figment.extract().map_err(|error| {
             let problems = config_file::problems(error).join("\n- ");
-            Error::config(format!("the cluster's configuration is wrong:\n- {problems}"))
+            Error::config(format!("invalid cluster configuration:\n- {problems}"))
         })?;
         file.config()
     }
@@ -95,11 +95,11 @@ fn located(path: &Path) -> PathBuf {
 
 fn read(path: &Path) -> Result<Dict, Error> {
     let unreadable = |why: &dyn std::fmt::Display| {
-        Error::config(format!("the cluster's configuration {} cannot be read: {why}", path.display()))
+        Error::config(format!("failed to read the cluster configuration {}: {why}", path.display()))
     };
     let bytes = std::fs::metadata(path).map_err(|error| unreadable(&error))?.len();
     if bytes > FILE_BYTES_MAX {
-        return Err(unreadable(&format!("it has {bytes} bytes, at most {FILE_BYTES_MAX} are read")));
+        return Err(unreadable(&format!("the file has {bytes} bytes, and the limit is {FILE_BYTES_MAX}")));
     }
     let text = std::fs::read_to_string(path).map_err(|error| unreadable(&error))?;
     let read = match path.extension().and_then(|ending| ending.to_str()) {

@@ -88,7 +88,10 @@ fn a_path_without_an_ending_is_the_file_beside_it() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     fs::write(folder.path().join("n1.toml"), BY_NUMBERS).expect("it can be written");
     assert_eq!(Config::from_file(folder.path().join("n1")).expect("it is found").node_id, Some(1));
-    check_wrong(Config::from_file(folder.path().join("n2")), &["n2 cannot be read"]);
+    check_wrong(
+        Config::from_file(folder.path().join("n2")),
+        &["failed to read the cluster configuration", "n2: "],
+    );
 }
 
 #[test]
@@ -128,8 +131,8 @@ fn a_key_that_nobody_knows_and_a_value_of_the_wrong_kind_are_named() {
     check_wrong(read("n1.toml", &unknown), &["`cluster.listen_adress`", "listen_address"]);
     let wrong = BY_NUMBERS.replace("node_id = 1", "node_id = \"first\"");
     check_wrong(read("n1.toml", &wrong), &["`cluster.node_id`: expected"]);
-    check_wrong(read("n1.toml", "cluster = ["), &["n1.toml cannot be read"]);
-    check_wrong(read("n1.yaml", "cluster: ["), &["n1.yaml cannot be read"]);
+    check_wrong(read("n1.toml", "cluster = ["), &["failed to read the cluster configuration", "n1.toml: "]);
+    check_wrong(read("n1.yaml", "cluster: ["), &["failed to read the cluster configuration", "n1.yaml: "]);
 }
 
 #[test]

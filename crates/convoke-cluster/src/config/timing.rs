@@ -77,8 +77,8 @@ impl Timing {
         check(
             max >= min + min / 4,
             format!(
-                "`election_timeout` ends at {max:?}: make it at least a quarter longer than its beginning, {min:?}, or \
-                 members keep standing against each other"
+                "`election_timeout` ends at {max:?}: make it at least 25% above its minimum, {min:?}, to \
+                 avoid repeated split votes"
             ),
         );
         let longest = Duration::from_mins(1);

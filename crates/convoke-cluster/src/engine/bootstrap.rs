@@ -88,7 +88,7 @@ impl NodeBootstrap {
             }
             Err(error) => error,
         };
-        tracing::error!(error = %refused, "this node does not take part in the cluster");
+        tracing::error!(error = %refused, "this node failed to join or bootstrap the cluster");
         phase.send_replace(NodePhase::Refused { kind: refused.kind(), why: refused.to_string() });
         leadership.send_replace(Leadership::NoLeader);
     }
@@ -130,7 +130,7 @@ impl NodeBootstrap {
                 raft.runtime_config().elect(true);
             });
         }
-        tracing::info!(id, %cluster_id, fresh, address = self.address, "this node has its place in the cluster");
+        tracing::info!(id, %cluster_id, fresh, address = self.address, "this node is a member of the cluster");
         Ok(node)
     }
 
@@ -151,14 +151,14 @@ impl NodeBootstrap {
         );
         let (tuned, factory) = (tuning(&self.config)?, self.net.factory());
         let raft = Raft::build(id, tuned, factory, self.disk.log.clone(), replica).await;
-        raft.map_err(|error| Error::storage(format!("the state on this disk cannot be used: {error}")))
+        raft.map_err(|error| Error::storage(format!("failed to load the state on this disk: {error}")))
     }
 
     /// Writes who founds the cluster into the log. The same on every founder, so that it does not matter who is first.
     async fn initialize(&self, raft: &Raft) {
         if let Err(error) = raft.initialize(self.config.founders.clone()).await {
             // Another founder was faster, which is as good.
-            tracing::debug!(%error, "the cluster was founded by another node");
+            tracing::debug!(%error, "the cluster was bootstrapped by another node");
         }
     }
 
@@ -182,5 +182,5 @@ async fn is_fresh(log: &mut NodeLog) -> io::Result<bool> {
 }
 
 pub(crate) fn disk_failed(error: io::Error) -> Error {
-    Error::storage(format!("the state of this node cannot be kept: {error}")).because(error)
+    Error::storage(format!("failed to store this node's state: {error}")).because(error)
 }

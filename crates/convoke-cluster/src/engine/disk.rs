@@ -5,11 +5,11 @@ use tracing::error;
 /// The sentence that everybody is told when something of the node cannot be written: where, why, and what to do.
 pub(super) fn unwritable(what: &str, folder: &Path, error: &io::Error) -> io::Error {
     let advice = match error.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "make room, then start the node again",
-        _ => "look at the disk, then start the node again",
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free disk space, then restart the node",
+        _ => "check the disk, then restart the node",
     };
     let folder = folder.display();
-    error!(%folder, %error, advice, "the {what} cannot be written, the node stops");
-    let text = format!("the {what} in {folder} cannot be written: {error}; the node stops: {advice}");
+    error!(%folder, %error, advice, "failed to write the {what}; stopping the node");
+    let text = format!("failed to write the {what} in {folder}: {error}; the node is stopping: {advice}");
     io::Error::new(error.kind(), text)
 }

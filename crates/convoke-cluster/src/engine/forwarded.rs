@@ -26,7 +26,7 @@ impl ForwardedHandler {
     /// From now on requests are handed to it. Only the first one counts: a node of a cluster belongs to one application.
     pub(crate) fn runs(&self, requests: ForwardedRequests) {
         if self.0.set(requests).is_err() {
-            tracing::error!("this node of the cluster belongs to another app already: give each app its own");
+            tracing::error!("this cluster node already belongs to another app; use one cluster node per app");
         }
     }
 
@@ -52,7 +52,6 @@ impl ForwardedHandler {
 
 /// The handler ran, and its caller is told so.
 fn too_large(bytes: usize) -> Bytes {
-    let text =
-        format!("its answer of {bytes} bytes is larger than the {REQUEST_BYTES_MAX} that members exchange");
+    let text = format!("the reply has {bytes} bytes, and the limit between members is {REQUEST_BYTES_MAX}");
     frame::answer(Response::Failed(DeliveryError::fault(text)))
 }

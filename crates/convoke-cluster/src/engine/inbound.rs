@@ -25,8 +25,8 @@ use super::{
 };
 use crate::{Error, NodeId};
 
-const NO_PLACE: &str = "this node has no place in the cluster yet";
-const NO_VOTE: &str = "this node started a moment ago and does not vote yet";
+const NO_PLACE: &str = "this node is not a member of the cluster yet";
+const NO_VOTE: &str = "this node has just started and does not vote yet";
 
 /// The service behind the listener of a node, from before it has a place in the cluster.
 pub(crate) struct InboundService {

@@ -176,7 +176,7 @@ impl ProposeCommands for RaftNode {
         Box::pin(async move {
             self.fits(&op)?;
             let Some(open) = self.origins.open(self.config.proposals_max) else {
-                return Err(Error::overloaded("this node has too many proposals under way"));
+                return Err(Error::overloaded("this node has too many proposals in flight"));
             };
             let ask = || MemberRequest::Propose { origin: open.origin(), op: op.clone() };
             match self.at_leader(ask, deadline).await? {
@@ -204,7 +204,7 @@ impl ProposeCommands for RaftNode {
 }
 
 fn unexpected(reply: &MemberResponse) -> Error {
-    Error::unavailable(format!("the leader's answer fits no question of ours: {reply:?}"))
+    Error::unavailable(format!("unexpected reply from the leader: {reply:?}"))
 }
 
 impl std::fmt::Debug for RaftNode {

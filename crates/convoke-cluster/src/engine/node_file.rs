@@ -124,7 +124,7 @@ fn read(path: &Path) -> io::Result<String> {
 
 fn unreadable(path: &Path) -> io::Error {
     let text =
-        format!("{} is not what a node of a cluster wrote there, or another version did", path.display());
+        format!("{} is not a valid cluster node file, or was written by another version", path.display());
     io::Error::new(io::ErrorKind::InvalidData, text)
 }
 

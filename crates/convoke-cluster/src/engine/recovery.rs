@@ -37,7 +37,7 @@ pub(crate) async fn recover(config: &Config) -> Result<(), Error> {
         return Ok(());
     }
     if NodeFile::is_in(&path) {
-        tracing::info!(path = %path.display(), "`recover_from` is passed over: this node has its state");
+        tracing::info!(path = %path.display(), "ignoring `recover_from` because this node already has state");
         return Ok(());
     }
     let Some(member) = config.founders.get(&id).cloned() else { return Ok(()) };
@@ -83,7 +83,7 @@ impl RecoveredNode {
             from,
             index,
             cluster = self.cluster,
-            "a new cluster will begin with what a survivor has: what was acknowledged behind this entry is lost"
+            "bootstrapping a new cluster from a survivor's state; writes acknowledged after this entry are lost"
         );
         Ok(())
     }
@@ -160,7 +160,7 @@ impl SurvivorState {
         let state = log.get_log_state().await?;
         let (purged, last) = (state.last_purged_log_id, state.last_log_id);
         if last.is_none() {
-            return Err(io::Error::other("it took part in no cluster: its log is empty"));
+            return Err(io::Error::other("its log is empty, so it was never a cluster member"));
         }
         Ok(Self { folder: folder.to_owned(), log, snapshots, purged, last })
     }

@@ -112,7 +112,7 @@ fn apply_one(
             let applied = catch_unwind(AssertUnwindSafe(|| system.apply(index, term, proposal)));
             return applied.map_err(|_| {
                 io::Error::other(format!(
-                    "the state machine panicked at entry {index} of the log; the node stops"
+                    "the state machine panicked at log entry {index}; stopping the node"
                 ))
             });
         }

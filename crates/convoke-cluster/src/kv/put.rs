@@ -68,7 +68,7 @@ impl Put {
     pub async fn detailed(self) -> Result<Written, Error> {
         match self.kv.propose(self.write.command(), self.timeout).await? {
             (KvAnswer::Done { index, existed }, term) => Ok(Written { version: index, term, existed }),
-            _ => Err(Error::new(ErrorKind::Forgotten, "an answer that belongs to another question")),
+            _ => Err(Error::new(ErrorKind::Forgotten, "unexpected reply type")),
         }
     }
 }

@@ -8,18 +8,18 @@ use crate::{Error, ErrorKind};
 pub(super) fn refused(refusal: KvRefusal) -> Error {
     match refusal {
         KvRefusal::Unreadable => {
-            Error::refused("the cluster cannot read this command: its nodes are of other versions")
+            Error::refused("the cluster cannot decode this command: its nodes run different versions")
         }
-        KvRefusal::NoKey => Error::refused("a key has at least one byte"),
+        KvRefusal::NoKey => Error::refused("a key must not be empty"),
         KvRefusal::Key { bytes } => too_large("key", bytes, KEY_BYTES_MAX),
         KvRefusal::Value { bytes } => too_large("value", bytes, VALUE_BYTES_MAX),
-        KvRefusal::Scope { bytes } => too_large("name for fences", bytes, SCOPE_BYTES_MAX),
-        KvRefusal::Ttl => Error::refused("a lifetime is longer than nothing"),
-        KvRefusal::Full => Error::full("the key-value store is full: delete something first"),
+        KvRefusal::Scope { bytes } => too_large("fencing token name", bytes, SCOPE_BYTES_MAX),
+        KvRefusal::Ttl => Error::refused("a TTL must be greater than zero"),
+        KvRefusal::Full => Error::full("the key-value store is full; delete some keys first"),
     }
 }
 
 fn too_large(what: &str, bytes: u64, max: usize) -> Error {
     let kind = ErrorKind::TooLarge { bytes, bytes_max: max as u64 };
-    Error::new(kind, format!("a {what} of {bytes} bytes, and {max} are the most there can be"))
+    Error::new(kind, format!("the {what} has {bytes} bytes, and the limit is {max}"))
 }

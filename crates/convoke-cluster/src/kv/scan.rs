@@ -95,7 +95,9 @@ impl IntoFuture for Scan {
         Box::pin(async move {
             let Self { kv, prefix, after, limit, value_bytes_max, consistency, timeout } = self;
             if limit == 0 || limit > PAGE_MAX {
-                return Err(Error::refused(format!("a page has from 1 to {PAGE_MAX} keys, not {limit}")));
+                return Err(Error::refused(format!(
+                    "a page must have from 1 to {PAGE_MAX} keys, not {limit}"
+                )));
             }
             let read = |system: &crate::state::ReplicatedState| {
                 system.machine::<Machine>().page(

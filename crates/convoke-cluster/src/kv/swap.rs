@@ -19,7 +19,7 @@ pub struct CompareAndSwap {
 
 /// The result of a conditional write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[must_use = "it may not have been made"]
+#[must_use = "the write may not have been applied"]
 pub enum Swap {
     /// The write was applied.
     Done(Written),
@@ -73,7 +73,7 @@ impl IntoFuture for CompareAndSwap {
                     Ok(Swap::Done(Written { version: index, term, existed }))
                 }
                 (KvAnswer::Conflict { current }, _) => Ok(Swap::Conflict { current }),
-                _ => Err(Error::new(ErrorKind::Forgotten, "an answer that belongs to another question")),
+                _ => Err(Error::new(ErrorKind::Forgotten, "unexpected reply type")),
             }
         })
     }

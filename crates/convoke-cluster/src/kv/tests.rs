@@ -183,7 +183,7 @@ async fn what_breaks_a_limit_is_refused_before_anything_is_proposed() {
     assert_eq!(kind(kv.scan("a").limit(PAGE_MAX + 1).await), ErrorKind::Refused);
     assert_eq!(node.index(), 0);
     let err = kv.put("a", long(VALUE_BYTES_MAX + 1)).await.unwrap_err();
-    assert!(err.to_string().contains(&format!("{VALUE_BYTES_MAX} are the most")), "{err}");
+    assert!(err.to_string().contains(&format!("the limit is {VALUE_BYTES_MAX}")), "{err}");
     assert!(kv.put("a", "v").ttl(Duration::from_nanos(1)).await.is_ok(), "a lifetime is rounded up");
 }
 

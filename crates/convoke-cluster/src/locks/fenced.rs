@@ -4,7 +4,9 @@
 /// separate check before the write gives no protection.
 ///
 /// [`Kv`](crate::kv::Kv) implements this trait.
-#[diagnostic::on_unimplemented(message = "`{Self}` does not compare fences: implement `FencedStore` for it")]
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` does not check fencing tokens: implement `FencedStore` for it"
+)]
 pub trait FencedStore: Sync {
     /// A description of a write.
     type Write: Send;

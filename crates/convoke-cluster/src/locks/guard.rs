@@ -12,7 +12,7 @@ use crate::Error;
 /// The lease is renewed in the background. If renewal fails for the whole duration of the lease, the lock is
 /// [`lost`](Self::lost).
 #[derive(Debug)]
-#[must_use = "the lock is given back when this is dropped"]
+#[must_use = "the lock is released when this guard is dropped"]
 pub struct Guard {
     hold: Arc<LockHold>,
     renewal: AbortHandle,

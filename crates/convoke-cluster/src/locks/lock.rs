@@ -28,7 +28,7 @@ use crate::Error;
 /// ```
 #[doc(alias = "distributed lock", alias = "mutex")]
 #[derive(Debug, Clone)]
-#[must_use = "it is held when it was acquired"]
+#[must_use = "a lock is not held until you acquire it"]
 pub struct Lock {
     locks: LockRequests,
     name: String,

@@ -63,7 +63,7 @@ impl LockRequests {
         let (locks, name) = (self.clone(), name.to_owned());
         runtime.spawn(async move {
             if let Err(err) = locks.release(&name, owner).await {
-                debug!(lock = name, %err, "lock not given back, its lease will end");
+                debug!(lock = name, %err, "failed to release a lock; its lease will expire");
             }
         });
     }
@@ -103,16 +103,14 @@ pub(super) fn refused(refusal: LockRefusal) -> Error {
     let overloaded = |message: String| Error::new(ErrorKind::Overloaded, message);
     match refusal {
         LockRefusal::Unreadable => {
-            Error::refused("the cluster cannot read this command: its nodes are of other versions")
+            Error::refused("the cluster cannot decode this command: its nodes run different versions")
         }
         LockRefusal::Name => {
-            Error::refused(format!("the name of a lock has from 1 to {NAME_BYTES_MAX} bytes"))
+            Error::refused(format!("a lock name must have from 1 to {NAME_BYTES_MAX} bytes"))
         }
-        LockRefusal::Ttl => {
-            Error::refused(format!("the lease of a lock lasts from {TTL_MIN:?} to {TTL_MAX:?}"))
-        }
-        LockRefusal::TooManyWaiters => overloaded(format!("{WAITERS_MAX} wait for this lock already")),
-        LockRefusal::TooManyLocks => overloaded(format!("{LOCKS_MAX} locks are held already")),
+        LockRefusal::Ttl => Error::refused(format!("a lock's lease must be from {TTL_MIN:?} to {TTL_MAX:?}")),
+        LockRefusal::TooManyWaiters => overloaded(format!("this lock already has {WAITERS_MAX} waiters")),
+        LockRefusal::TooManyLocks => overloaded(format!("{LOCKS_MAX} locks are already held")),
     }
 }
 

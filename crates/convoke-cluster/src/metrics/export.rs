@@ -34,19 +34,21 @@ pub(crate) fn export(node: &str, source: Source) {
         meter.f64_observable_gauge(name).with_description(about).with_callback(observe).build();
     };
     gauge("convoke.cluster.leads", "1 on the leader", |m| u64::from(m.standing == Standing::Leader));
-    gauge("convoke.cluster.removed", "1 on a node that is no member any more", |m| {
+    gauge("convoke.cluster.removed", "1 if the node was removed from the cluster", |m| {
         u64::from(m.standing == Standing::Removed)
     });
-    gauge("convoke.cluster.term", "the latest term that is known", |m| m.term);
-    gauge("convoke.cluster.committed", "the last entry a majority has", |m| m.committed);
-    gauge("convoke.cluster.applied", "the last entry the copy has", |m| m.applied);
-    gauge("convoke.cluster.snapshot", "the last entry the snapshot covers", |m| m.snapshot);
-    gauge("convoke.cluster.snapshot_bytes", "how long the snapshot is", |m| m.snapshot_bytes);
+    gauge("convoke.cluster.term", "the latest known term", |m| m.term);
+    gauge("convoke.cluster.committed", "index of the last committed entry", |m| m.committed);
+    gauge("convoke.cluster.applied", "index of the last applied entry", |m| m.applied);
+    gauge("convoke.cluster.snapshot", "index of the last entry in the snapshot", |m| m.snapshot);
+    gauge("convoke.cluster.snapshot_bytes", "size of the snapshot", |m| m.snapshot_bytes);
 
-    gauge("convoke.cluster.entries_unsynced", "acknowledged, and not on the disk", |m| m.entries_unsynced);
+    gauge("convoke.cluster.entries_unsynced", "acknowledged but not yet synced to disk", |m| {
+        m.entries_unsynced
+    });
 
-    seconds("convoke.cluster.snapshot_seconds", "how long the last snapshot took", |m| m.snapshot_build_time);
-    seconds("convoke.cluster.sync_p99_seconds", "the 99th percentile of the log's syncs", |m| m.sync_p99);
+    seconds("convoke.cluster.snapshot_seconds", "duration of the last snapshot", |m| m.snapshot_build_time);
+    seconds("convoke.cluster.sync_p99_seconds", "p99 duration of log syncs", |m| m.sync_p99);
     let sync_time = {
         let (source, node) = (Arc::clone(&source), node.clone());
         move |to: &dyn AsyncInstrument<f64>| {
@@ -56,7 +58,7 @@ pub(crate) fn export(node: &str, source: Source) {
         }
     };
     let sync = meter.f64_observable_counter("convoke.cluster.sync_seconds");
-    sync.with_description("how long the syncs of the log took together").with_callback(sync_time).build();
+    sync.with_description("total duration of log syncs").with_callback(sync_time).build();
     let counter = |name: &'static str, about: &'static str, value: fn(&Metrics) -> u64| {
         let (source, node) = (Arc::clone(&source), node.clone());
         let observe = move |to: &dyn AsyncInstrument<u64>| {
@@ -66,14 +68,12 @@ pub(crate) fn export(node: &str, source: Source) {
         };
         meter.u64_observable_counter(name).with_description(about).with_callback(observe).build();
     };
-    counter("convoke.cluster.leader_changes", "changes of leaders that were seen", |m| m.leader_changes);
-    counter("convoke.cluster.entries_written", "entries that were written to the log", |m| m.entries_written);
+    counter("convoke.cluster.leader_changes", "leader changes observed", |m| m.leader_changes);
+    counter("convoke.cluster.entries_written", "entries written to the log", |m| m.entries_written);
     counter("convoke.cluster.syncs", "syncs of the log", |m| m.syncs);
 
-    counter("convoke.cluster.snapshots", "snapshots that were made", |m| m.snapshots_built);
-    counter("convoke.cluster.snapshots_installed", "snapshots the state came from", |m| {
-        m.snapshots_installed
-    });
+    counter("convoke.cluster.snapshots", "snapshots created", |m| m.snapshots_built);
+    counter("convoke.cluster.snapshots_installed", "snapshots installed", |m| m.snapshots_installed);
     lags(&meter, &source, &node);
 }
 
@@ -86,5 +86,5 @@ fn lags(meter: &Meter, source: &Source, node: &KeyValue) {
         }
     };
     let gauge = meter.u64_observable_gauge("convoke.cluster.follower_lag");
-    gauge.with_description("entries that a member lacks").with_callback(observe).build();
+    gauge.with_description("replication lag of a member, in entries").with_callback(observe).build();
 }

@@ -27,7 +27,7 @@ impl ClientSessions {
         self.answer_bytes += session.bytes();
         let twice = self.heard.insert(session.heard, client).is_some();
         if self.clients.insert(client, session.into()).is_some() || twice {
-            return Err(damaged("a client that is there twice"));
+            return Err(damaged("duplicate client session"));
         }
         Ok(())
     }

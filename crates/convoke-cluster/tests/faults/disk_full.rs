@@ -61,7 +61,7 @@ async fn starve(fleet: &Fleet) -> String {
     let down = eventually_within(PATIENCE, "the node says that its disk is full", async || {
         fleet.ask(other, Ask::Fill { bytes: FILL_BYTES }, WITHIN).await;
         let down = fleet.standing(STARVED).await?.down;
-        down.filter(|why| why.contains("make room"))
+        down.filter(|why| why.contains("free disk space"))
     });
     down.await
 }

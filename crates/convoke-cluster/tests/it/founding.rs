@@ -97,7 +97,7 @@ async fn founds_nothing_beside_its_old_cluster(recovered: bool) {
             why
         }
     };
-    assert!(said.contains("nothing was founded") && said.contains("`auto_join`"), "{said}");
+    assert!(said.contains("cannot bootstrap the cluster") && said.contains("`auto_join`"), "{said}");
     for node in &grown.joined {
         assert_eq!(lines(node, Consistency::Linearizable).await, grown.written);
     }

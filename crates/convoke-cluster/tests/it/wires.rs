@@ -101,7 +101,7 @@ async fn the_documented_configuration_lets_members_in_and_nobody_else() {
         ("any secret", stranger(None, tls).await),
         ("a certificate", stranger(Some(secret), None).await),
     ] {
-        assert!(refusal.contains("no address of `join` answers"), "without {without}: {refusal}");
+        assert!(refusal.contains("no address in `join` responds"), "without {without}: {refusal}");
     }
 }
 

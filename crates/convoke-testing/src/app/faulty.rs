@@ -144,7 +144,7 @@ impl Drop for FaultyNode {
         self.living.abort();
         if thread::panicking() {
             let made = self.plan.made();
-            println!("{} faults were made, from {}", made.len(), how_to_repeat(self.plan.seed()));
+            println!("{} faults were injected, from {}", made.len(), how_to_repeat(self.plan.seed()));
             made.iter().for_each(|line| println!("    {line}"));
         }
     }

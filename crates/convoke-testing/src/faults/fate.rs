@@ -57,7 +57,7 @@ impl LossError for TransportError {
 impl LossError for StoreError {
     fn broken(how: LossReport) -> Self {
         Self::unavailable(match how {
-            LossReport::Silence => "no answer in time",
+            LossReport::Silence => "timed out",
             LossReport::Break => "the connection broke while waiting",
             LossReport::Away => "no connection",
         })
@@ -104,7 +104,7 @@ impl std::fmt::Display for CallFate {
         match self.loss {
             None => Ok(()),
             Some(CallLoss::Message(how)) => write!(f, "message lost, {}", how.word()),
-            Some(CallLoss::Answer(how)) => write!(f, "answer lost, {}", how.word()),
+            Some(CallLoss::Answer(how)) => write!(f, "reply lost, {}", how.word()),
         }
     }
 }
@@ -112,7 +112,7 @@ impl std::fmt::Display for CallFate {
 impl LossReport {
     fn word(self) -> &'static str {
         match self {
-            Self::Silence => "silence until the deadline",
+            Self::Silence => "no reply until the deadline",
             Self::Break => "the connection breaks",
             Self::Away => "no connection",
         }

@@ -123,7 +123,7 @@ impl FaultPlan {
         let (mut dice, nth) = self.draw(&format!("crash at {call}"));
         let side =
             dice.falls(self.faults.crash).then(|| if dice.pick(2) == 0 { Side::Before } else { Side::After });
-        self.unless_enough(side, || format!("{call} #{nth}: the node dies {side:?} it"))
+        self.unless_enough(side, || format!("{call} #{nth}: the node crashes {side:?} it"))
     }
 
     /// The fault of a delivery.
@@ -144,8 +144,8 @@ impl FaultPlan {
             });
         }
         self.unless_enough(arrival, || {
-            let again = arrival.again.map_or(String::new(), |again| format!(", comes again {again:?}"));
-            format!("delivery of {name} #{nth}: held back {:?}{again}", arrival.hold)
+            let again = arrival.again.map_or(String::new(), |again| format!(", redelivered {again:?}"));
+            format!("delivery of {name} #{nth}: delayed by {:?}{again}", arrival.hold)
         })
     }
 

@@ -61,7 +61,7 @@ impl RunEffects {
     /// The effects of a run without a death, when nothing failed in it.
     pub(super) fn sound(self, name: &str) -> Result<Self, String> {
         match self.dead.iter().find(|line| !line.contains(": refused: ")) {
-            Some(line) => Err(format!("`{name}` fails without any death: {line}")),
+            Some(line) => Err(format!("`{name}` fails even without a crash: {line}")),
             None => Ok(self),
         }
     }
@@ -76,7 +76,7 @@ impl RunEffects {
         let unstable = self.diff(other);
         unstable.map_or(Ok(self), |diff| {
             Err(format!(
-                "two runs without a death differ: leave out of the probe what changes by itself\n\n{diff}"
+                "two runs without a crash differ; remove nondeterministic values from the probe\n\n{diff}"
             ))
         })
     }
@@ -99,7 +99,7 @@ impl std::fmt::Display for RunEffects {
             let contents = ids.values().map(BTreeSet::len).sum::<usize>();
             write!(f, "{kind} `{name}`: {} messages", ids.len())?;
             if contents > ids.len() {
-                write!(f, ", with {contents} different contents under their ids")?;
+                write!(f, ", with {contents} different payloads under their ids")?;
             }
             f.write_char('\n')?;
         }

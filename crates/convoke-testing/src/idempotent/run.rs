@@ -124,7 +124,7 @@ async fn rest(bus: &Bus) {
     let begun = Instant::now();
     loop {
         let rests = timeout(REST_TIMEOUT, bus.settled()).await;
-        assert!(rests.is_ok(), "the app does not come to rest within {REST_TIMEOUT:?}");
+        assert!(rests.is_ok(), "the app did not become idle within {REST_TIMEOUT:?}");
         if !bus.has_scheduled() || begun.elapsed() >= LATER_MAX {
             return;
         }

@@ -55,6 +55,6 @@ impl fmt::Display for CrashPoint {
 pub fn each_crash_point(mut run: impl FnMut(CrashPoint) -> bool) {
     for side in [Side::Before, Side::After] {
         let end = (1..=CALLS_MAX).find(|&call| !run(CrashPoint { call, side }));
-        assert!(end.is_some(), "a life makes more than {CALLS_MAX} calls");
+        assert!(end.is_some(), "the node made more than {CALLS_MAX} calls between start and crash");
     }
 }

@@ -91,7 +91,7 @@ pub(super) fn version_of(wanted: &WantedProgram, program: &Path) -> Result<Versi
     let output = Command::new(program).arg(wanted.asked).output().map_err(|e| format!("{shown}: {e}"))?;
     // nginx writes it to the standard error.
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    version_in(&text).ok_or_else(|| format!("{shown} does not tell its version"))
+    version_in(&text).ok_or_else(|| format!("failed to read the version of {shown}"))
 }
 
 /// `nats-server: v2.15.1` and `Redis server v=7.0.15 sha=..` write it after a `v`, `nginx/1.22.1` after its name, haproxy

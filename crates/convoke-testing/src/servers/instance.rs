@@ -88,7 +88,7 @@ impl ServerInstance {
             return Ok(());
         }
         let log = process.log_tail();
-        let error = Error::failed(format!("{} ended at its start:\n{log}", self.program.display()));
+        let error = Error::failed(format!("{} exited at startup:\n{log}", self.program.display()));
         let taken = log.to_ascii_lowercase().contains("address already in use");
         Err(if taken { StartFailure::PortTaken(error) } else { StartFailure::Failed(error) })
     }
@@ -151,7 +151,7 @@ impl ServerInstance {
         while !self.process().ended() {
             if Instant::now() >= deadline {
                 return Err(Error::failed(format!(
-                    "it did not end in {STOPS_WITHIN:?}:\n{}",
+                    "the server did not exit within {STOPS_WITHIN:?}:\n{}",
                     self.log_tail()
                 )));
             }

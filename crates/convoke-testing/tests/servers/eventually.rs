@@ -48,7 +48,7 @@ async fn it_waits_ten_seconds_unless_told_otherwise() {
 #[tokio::test(start_paused = true)]
 async fn a_question_that_hangs_ends_at_the_deadline_too() {
     let text = panic_of(eventually_within(Duration::from_secs(1), "it answers", pending::<bool>)).await;
-    assert!(text.contains("it answers") && text.contains("no answer"), "{text}");
+    assert!(text.contains("it answers") && text.contains("no result"), "{text}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -32,7 +32,7 @@ async fn what_is_dropped_fails_as_a_caller_would_see_it_and_only_a_lost_answer_r
         let attempt = app.publish(Noted { step: 1 }).timeout(Duration::from_secs(2)).await;
         app.settled().await;
         let arrived = world.seen().notes.len();
-        let lost_answer = app.faults()[0].contains("answer lost");
+        let lost_answer = app.faults()[0].contains("reply lost");
         assert_eq!(arrived, usize::from(lost_answer), "{:?}", app.faults());
         ran += arrived;
         match attempt.expect_err("it was dropped") {

@@ -44,7 +44,7 @@ fn a_row_with_an_id_of_its_own_is_caught_behind_the_write() {
     let text = caught(|app| app.function(pay_anew));
     assert!(text.starts_with("`shop.order.v1` is not idempotent"), "{text}");
     assert!(text.lines().next().unwrap().contains("`insert row`"), "{text}");
-    assert!(text.lines().next().unwrap().contains("the node dies after call "), "{text}");
+    assert!(text.lines().next().unwrap().contains("the node crashes after call "), "{text}");
     assert!(text.contains("+ "), "{text}");
 }
 
@@ -73,7 +73,7 @@ fn an_event_that_is_published_around_the_outcome_is_counted() {
 #[test]
 fn another_content_under_the_same_id_is_seen() {
     let text = caught(|app| app.function(pay_with_a_stamp));
-    assert!(text.contains("with 2 different contents under their ids"), "{text}");
+    assert!(text.contains("with 2 different payloads under their ids"), "{text}");
 }
 
 #[test]
@@ -95,10 +95,10 @@ fn what_cannot_be_tried_is_told() {
     let text = caught(|app| app);
     assert_eq!(text, "nothing handled `shop.order.v1`: is its handler registered with the app?");
     let text = caught(|app| app.function(book_twice));
-    assert!(text.starts_with("`shop.order.v1` fails without any death: dead letter"), "{text}");
+    assert!(text.starts_with("`shop.order.v1` fails even without a crash: dead letter"), "{text}");
     let asked = catch_unwind(|| assert_idempotent(subject(|app| app.function(ask)), Ask));
     let text = *asked.expect_err("it passes").downcast::<String>().unwrap();
-    assert_eq!(text, "`shop.ask.v1` is a query: it has no effects to repeat");
+    assert_eq!(text, "`shop.ask.v1` is a query, so it has no side effects to check");
     let random = Subject::new(
         async || Bank::default(),
         async |bank: &Bank| App::new("shop").state(bank.clone()).function(pay),
@@ -106,7 +106,7 @@ fn what_cannot_be_tried_is_told() {
     let random = random.probe(async |_| uuid::Uuid::now_v7());
     let tried = catch_unwind(AssertUnwindSafe(|| assert_idempotent(random, Order { cents: 5 })));
     let text = *tried.expect_err("it passes").downcast::<String>().unwrap();
-    assert!(text.starts_with("two runs without a death differ: leave out of the probe"), "{text}");
+    assert!(text.starts_with("two runs without a crash differ; remove nondeterministic values"), "{text}");
 }
 
 #[tokio::test]

@@ -83,14 +83,18 @@ impl Running {
 #[tokio::test]
 async fn a_program_needs_no_server_and_tells_how_it_is() {
     let program = Running::start(&[("CONVOKE_NODE", "n1"), ("CONVOKE_NOD", "n2")]);
-    assert!(program.said.contains("nothing reads the variable CONVOKE_NOD"), "{}", program.said);
+    assert!(
+        program.said.contains("ignoring the unknown environment variable CONVOKE_NOD"),
+        "{}",
+        program.said
+    );
     let health: Value = serde_json::from_str(&program.get("/health").await).expect("JSON");
     assert_eq!((&health["status"], &health["node"]), (&"Healthy".into(), &"n1".into()), "{health}");
     let greeting = Running::greet(&reqwest::Client::new(), program.url("/greetings")).await;
     assert_eq!(greeting.expect("an answer"), "hello, world");
     assert!(program.get("/metrics").await.contains("convoke_"));
     let said = program.stop();
-    assert!(said.contains("greeter ended: finished"), "{said}");
+    assert!(said.contains("greeter stopped: finished"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -121,7 +125,7 @@ async fn no_request_is_lost_when_one_of_two_nodes_is_stopped_under_load() {
         tokio::task::spawn_blocking(|| first.stop()).await.expect("it ended well")
     };
     let (said, ..) = join3(stop, balance, join_all((0..8).map(|_| ask()))).await;
-    assert!(said.contains("lost 0") && said.contains("cut off: 0"), "{said}");
+    assert!(said.contains("lost 0") && said.contains("aborted: 0"), "{said}");
     let greeting = Running::greet(&client, second.url("/greetings")).await;
     assert_eq!(greeting.expect("the other node goes on"), "hello, world");
 }
@@ -156,7 +160,7 @@ async fn what_is_wrong_is_told_and_ends_the_program() {
     for (variable, value, expected) in [
         ("CONVOKE_LISTEN", &*address, "set CONVOKE_LISTEN to another address"),
         ("CONVOKE_CONFIG", file.to_str().expect("UTF-8"), "there is no key `nod`"),
-        ("CONVOKE_CONFIG", "/nowhere", "the configuration file /nowhere cannot be read"),
+        ("CONVOKE_CONFIG", "/nowhere", "failed to read the configuration file /nowhere"),
         ("CONVOKE_PROFILE", "best", "use `fast`, `ha` or `strict`"),
         ("CONVOKE_LOG_FORMAT", "xml", "use `text` or `json`"),
         ("CONVOKE_NATS_USER", "me", "NATS needs both a user and a password"),

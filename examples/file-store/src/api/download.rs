@@ -31,7 +31,7 @@ use crate::{
 const REPLACED_MAX: usize = 5;
 /// What an answer says that no majority confirmed.
 const MAYBE_OLD: HeaderValue =
-    HeaderValue::from_static(r#"110 - "no majority of the nodes answers: this may be old""#);
+    HeaderValue::from_static(r#"110 - "no majority of the nodes is reachable: this response may be stale""#);
 
 /// Bytes of a file, from the first one to the one behind the last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,7 +63,7 @@ pub(super) async fn download(
         let file = found.file.ok_or_else(|| match found.is_fresh {
             true => no_such_file(),
             // It may have been added while this node was away.
-            false => not_now("this node does not know the file, and no majority answers that could"),
+            false => not_now("this node does not have the file, and no majority is reachable to confirm that it does not exist"),
         })?;
         let old = maybe_old(found.is_fresh);
         match answer(&api, &method, &headers, &file.record).await {
@@ -110,7 +110,8 @@ async fn answer(
         }
         Wanted::Unsatisfiable => {
             let size = text(format!("bytes */{}", record.size));
-            let problem = refused(StatusCode::RANGE_NOT_SATISFIABLE, "the file has no such bytes");
+            let problem =
+                refused(StatusCode::RANGE_NOT_SATISFIABLE, "the requested range is outside the file");
             return Ok(problem.header(CONTENT_RANGE, size).into_response());
         }
     };
@@ -131,7 +132,7 @@ fn pieces(source: FileSource, range: ByteRange) -> impl Stream<Item = Result<Byt
             return Ok(None);
         }
         let piece = source.piece(from).await;
-        let mut piece = piece.inspect_err(|error| tracing::warn!(%error, "a download was cut"))?;
+        let mut piece = piece.inspect_err(|error| tracing::warn!(%error, "a download was aborted"))?;
         piece.truncate(usize::try_from(to - from).unwrap_or(usize::MAX));
         let rest = ByteRange { from: from + piece.len() as u64, to };
         Ok(Some((piece, (source, rest))))

@@ -51,23 +51,23 @@ pub(super) async fn upload(
     body: Body,
 ) -> Result<String, ProblemDetails> {
     let Query(UploadOptions { key, ttl }) = options.map_err(|rejection| {
-        let text = format!("{}: say `key`, an id, and `ttl`, in milliseconds", rejection.body_text());
+        let text = format!("{}: use `key` for the ID and `ttl` in milliseconds", rejection.body_text());
         refused(StatusCode::BAD_REQUEST, text)
     })?;
     if ttl == Some(0) {
-        return Err(refused(StatusCode::BAD_REQUEST, "`ttl` is 0: leave it out, and the file stays"));
+        return Err(refused(StatusCode::BAD_REQUEST, "`ttl` is 0: omit it to keep the file forever"));
     }
     let id = key.map_or_else(|| Ok(Uuid::now_v7().to_string()), checked)?;
     let kept = KeptHeaders::of(&headers)?;
     let upload = api.0.uploads.begin().map_err(|refusal| match refusal {
-        UploadRefused::NotLeader => not_now("another node leads from now on"),
+        UploadRefused::NotLeader => not_now("the leader changed"),
         UploadRefused::TooMany => not_now("too many files are being uploaded"),
     })?;
     let size = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
     let content = written(&api, &upload, size, body).await?;
     // Runs on when the client hangs up: the file is added, or its bytes are removed again.
     let ended = tokio::spawn(finish(api, upload, id, content, kept, ttl.map(Duration::from_millis)));
-    ended.await.map_err(|_| not_now("this node stops").executed(Executed::Unknown))?
+    ended.await.map_err(|_| not_now("this node is stopping").executed(Executed::Unknown))?
 }
 
 /// Writes a body to the disk.
@@ -83,7 +83,7 @@ async fn written(
     let mut pieces = body.into_data_stream();
     while let Some(piece) = pieces.next().await {
         // The server replaces this answer when it cut the body itself, and says why.
-        let piece = piece.map_err(|_| refused(StatusCode::BAD_REQUEST, "the body broke off"))?;
+        let piece = piece.map_err(|_| refused(StatusCode::BAD_REQUEST, "the request body ended early"))?;
         blob = on_disk(move || blob.write(&piece).map(|()| blob)).await.map_err(full)?;
     }
     on_disk(move || blob.keep()).await.map_err(full)
@@ -107,7 +107,7 @@ async fn finish(
         content_disposition: kept.content_disposition,
     };
     api.0.transfers.replicate(&record).await.map_err(|error| match error {
-        TransferError::Nowhere => not_now("no majority of the nodes took the file"),
+        TransferError::Nowhere => not_now("failed to store the file on a majority of the nodes"),
         other => of_transfer(&other),
     })?;
     upload.finish(&id, &record, ttl).await.map_err(|error| of_cluster(&error))?;
@@ -177,15 +177,15 @@ impl From<ListedFile> for FileEntry {
 /// Refuses an id that no URL could name, or that could not stand alone in a line.
 fn checked(id: String) -> Result<String, ProblemDetails> {
     let problem = match &*id {
-        "" => "it is empty: leave it out, and the file gets a random one".to_owned(),
+        "" => "it is empty; omit it to get a random ID".to_owned(),
         _ if id.len() > ID_BYTES_MAX => format!("it has more than {ID_BYTES_MAX} bytes"),
         _ if id.chars().any(char::is_control) => "it has control characters".to_owned(),
         _ if id.split('/').any(|part| ["", ".", ".."].contains(&part)) => {
-            "it has an empty part, `.` or `..`, which clients take out of URLs".to_owned()
+            "it has an empty segment, `.` or `..`, which clients remove from URLs".to_owned()
         }
         _ => return Ok(id),
     };
-    Err(refused(StatusCode::BAD_REQUEST, format!("`key` cannot be an id: {problem}")))
+    Err(refused(StatusCode::BAD_REQUEST, format!("`key` is not a valid ID: {problem}")))
 }
 
 pub(super) fn in_path(id: Result<Path<String>, PathRejection>) -> Result<String, ProblemDetails> {

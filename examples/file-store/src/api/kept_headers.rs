@@ -28,7 +28,7 @@ impl KeptHeaders {
         for name in [CONTENT_TYPE, CONTENT_DISPOSITION] {
             let mut values = headers.get_all(&name).iter();
             if values.next().is_some_and(|value| value.len() > HEADER_BYTES_MAX) || values.next().is_some() {
-                let text = format!("`{name}` may be there once, with at most {HEADER_BYTES_MAX} bytes");
+                let text = format!("`{name}` may appear only once, with at most {HEADER_BYTES_MAX} bytes");
                 return Err(refused(StatusCode::BAD_REQUEST, text));
             }
         }

@@ -18,7 +18,7 @@ pub(super) async fn writes_go_to_the_leader(
     next: Next,
 ) -> Response {
     if !request.method().is_safe() && is_of_foreign_page(request.headers()) {
-        let text = "a page of another site may not add or remove files";
+        let text = "cross-site requests may not add or remove files";
         return refused(StatusCode::FORBIDDEN, text).into_response();
     }
     let elsewhere = redirect_to_leader(&api.0.cluster.leadership().borrow(), &request);

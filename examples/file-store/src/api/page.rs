@@ -40,8 +40,8 @@ pub(super) async fn page(State(api): State<Api>) -> Response {
     let advice = match &leader {
         Some(_) => "",
         None => {
-            "<p class=\"bad\">No majority of the nodes runs. Files can be read, and none added or removed: start the \
-                 missing nodes with their folders.</p>"
+            "<p class=\"bad\">A majority of the nodes is down. You can read files, but not add or remove \
+             them. Restart the missing nodes with their data directories.</p>"
         }
     };
     let page = TEMPLATE.replace("{rows}", &rows).replace("{advice}", advice);
@@ -65,7 +65,7 @@ fn row(url: &str, status: &Result<StorageStatus, PeerError>, leader: Option<&Str
                 let _ = write!(row, "<td data-name=\"{name}\" class=\"{class}\">{value}</td>");
             }
         }
-        Err(_) => row.push_str("<td colspan=\"4\" class=\"bad\">does not answer</td>"),
+        Err(_) => row.push_str("<td colspan=\"4\" class=\"bad\">not responding</td>"),
     }
     row.push_str("</tr>\n");
     row
@@ -73,7 +73,7 @@ fn row(url: &str, status: &Result<StorageStatus, PeerError>, leader: Option<&Str
 
 pub(super) async fn health(State(api): State<Api>) -> Result<&'static str, ProblemDetails> {
     if api.0.cluster.metrics().standing == Standing::Removed {
-        let text = "this node was removed from the cluster: start it again, and it joins anew";
+        let text = "this node was removed from the cluster; restart it to rejoin";
         return Err(refused(StatusCode::SERVICE_UNAVAILABLE, text));
     }
     Ok("OK")

@@ -35,7 +35,7 @@ pub(super) async fn members_only(
     if is_member && (api.0.has_secret || from.ip().to_canonical().is_loopback()) {
         return next.run(request).await;
     }
-    let text = "this is for the other nodes alone: give all of them the same `--secret`";
+    let text = "only other nodes may use this route; give all nodes the same `--secret`";
     refused(StatusCode::FORBIDDEN, text).into_response()
 }
 
@@ -75,7 +75,7 @@ pub(super) async fn chunk(
 }
 
 pub(super) async fn uploads(State(api): State<Api>) -> Result<Json<Vec<Uuid>>, ProblemDetails> {
-    api.0.uploads.under_way().await.map(Json).map_err(|_| not_now("this node does not lead"))
+    api.0.uploads.under_way().await.map(Json).map_err(|_| not_now("this node is not the leader"))
 }
 
 pub(super) async fn status(State(api): State<Api>) -> Json<StorageStatus> {

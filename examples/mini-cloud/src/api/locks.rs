@@ -126,7 +126,7 @@ async fn holder(api: &Api, key: &[u8]) -> Result<Option<(u64, Held)>, ProblemDet
         serde_json::from_slice(bytes).map_err(|error| {
             ProblemDetails::new(
                 StatusCode::INTERNAL_SERVER_ERROR,
-                format!("the lock cannot be read: {error}"),
+                format!("failed to decode the lock: {error}"),
             )
         })
     };
@@ -143,13 +143,13 @@ fn checked(ask: Result<Query<Ask>, QueryRejection>) -> Result<Ask, ProblemDetail
 }
 
 fn taken(name: &str, held: &Held) -> ProblemDetails {
-    refused(StatusCode::CONFLICT, format!("{:?} has the lock {name:?}", held.owner))
+    refused(StatusCode::CONFLICT, format!("{:?} holds the lock {name:?}", held.owner))
 }
 
 fn not_held(name: &str) -> ProblemDetails {
-    refused(StatusCode::NOT_FOUND, format!("nobody has the lock {name:?}"))
+    refused(StatusCode::NOT_FOUND, format!("the lock {name:?} is not held"))
 }
 
 fn too_busy(name: &str) -> ProblemDetails {
-    refused(StatusCode::SERVICE_UNAVAILABLE, format!("too many want the lock {name:?}")).retry_after(1)
+    refused(StatusCode::SERVICE_UNAVAILABLE, format!("the lock {name:?} has too many waiters")).retry_after(1)
 }

@@ -67,7 +67,7 @@ pub(super) async fn remove(
     let known = api.0.cluster.members();
     let named: Vec<_> = known.iter().filter(|info| info.member.name == node_id).map(|info| info.id).collect();
     if named.is_empty() {
-        return Err(refused(StatusCode::NOT_FOUND, format!("{node_id:?} is no member")));
+        return Err(refused(StatusCode::NOT_FOUND, format!("{node_id:?} is not a member")));
     }
     for id in named {
         api.0.cluster.remove(id).await.map_err(|error| of_cluster(&error))?;
@@ -185,7 +185,7 @@ impl Members {
             request.timeout(LEADER_WITHIN).send().await?.error_for_status()?.json().await
         };
         asked.await.unwrap_or_else(|error: reqwest::Error| {
-            tracing::debug!(%error, "the leader does not say what it knows of the members");
+            tracing::debug!(%error, "failed to get the member status from the leader");
             here
         })
     }
@@ -267,8 +267,7 @@ pub(super) async fn status(State(api): State<Api>) -> Json<NodeStatus> {
 
 pub(super) async fn health(State(api): State<Api>) -> Result<&'static str, ProblemDetails> {
     if api.0.cluster.metrics().standing == Standing::Removed {
-        let text =
-            "this node was removed from the cluster: start it again with a `join_url`, and it joins anew";
+        let text = "this node was removed from the cluster; restart it with a `join_url` to rejoin";
         return Err(refused(StatusCode::SERVICE_UNAVAILABLE, text));
     }
     Ok("OK")

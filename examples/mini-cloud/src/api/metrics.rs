@@ -51,9 +51,9 @@ fn observe(cluster: &Cluster<kv::Machine>) {
     type Number = fn(&convoke_cluster::Metrics) -> u64;
     let gauges: [(&str, &str, Number); 4] = [
         ("raft_is_leader", "1 on the leader", |metrics| u64::from(metrics.standing == Standing::Leader)),
-        ("raft_term", "the latest term that is known", |metrics| metrics.term),
-        ("raft_commit_index", "the last entry that a majority has", |metrics| metrics.committed),
-        ("raft_applied_index", "the last entry that the node's state has", |metrics| metrics.applied),
+        ("raft_term", "the latest known term", |metrics| metrics.term),
+        ("raft_commit_index", "index of the last committed entry", |metrics| metrics.committed),
+        ("raft_applied_index", "index of the last applied entry", |metrics| metrics.applied),
     ];
     for (name, about, number) in gauges {
         let cluster = cluster.clone();
@@ -78,11 +78,8 @@ impl RequestMeter {
         let meter = global::meter("mini-cloud");
         let duration = meter.f64_histogram("http_request_duration").with_unit("s");
         Self {
-            count: meter.u64_counter("http_requests").with_description("requests that were answered").build(),
-            duration: duration
-                .with_description("the time until the answer")
-                .with_boundaries(SECONDS.to_vec())
-                .build(),
+            count: meter.u64_counter("http_requests").with_description("completed requests").build(),
+            duration: duration.with_description("request duration").with_boundaries(SECONDS.to_vec()).build(),
         }
     }
 

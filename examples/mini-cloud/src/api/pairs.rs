@@ -64,7 +64,7 @@ pub(super) async fn read(
     api.0.operations.count(Operation::Get);
     let key = in_path(key)?;
     let Query(options) = options.map_err(|_| {
-        refused(StatusCode::BAD_REQUEST, "`consistency` is `linearizable`, `lease` or `eventual`")
+        refused(StatusCode::BAD_REQUEST, "`consistency` must be `linearizable`, `lease` or `eventual`")
     })?;
     let consistency = match options.consistency {
         None | Some(Wanted::Linearizable) => Consistency::Linearizable,
@@ -102,7 +102,7 @@ pub(super) async fn write(
     let value = stored::encode(headers.get(CONTENT_TYPE).unwrap_or(&octets), &body).ok_or_else(|| {
         refused(
             StatusCode::BAD_REQUEST,
-            format!("`Content-Type` has less than {} bytes", stored::HEAD_BYTES_MAX),
+            format!("`Content-Type` must have fewer than {} bytes", stored::HEAD_BYTES_MAX),
         )
     })?;
     let kv = &api.0.kv;
@@ -166,7 +166,9 @@ fn condition(headers: &HeaderMap) -> Result<Option<Condition>, ProblemDetails> {
         (Some(tag), None) if tag.as_bytes() == b"*" => Condition::Present,
         (Some(tag), None) => {
             let version = tag.to_str().ok().and_then(|tag| tag.trim().trim_matches('"').parse().ok());
-            Condition::Version(version.ok_or_else(|| bad("`If-Match` names the `ETag` of a value, or `*`"))?)
+            Condition::Version(
+                version.ok_or_else(|| bad("`If-Match` must be the `ETag` of a value, or `*`"))?,
+            )
         }
         _ => return Err(bad("a write takes `If-Match` with an `ETag`, or `If-None-Match: *`")),
     };
@@ -181,9 +183,9 @@ fn done(swap: Result<Swap, convoke_cluster::Error>) -> Result<Written, ProblemDe
 }
 
 fn not_met(current: Option<u64>) -> ProblemDetails {
-    let there =
-        current.map_or("nothing is there".to_owned(), |version| format!("version {version} is there"));
-    refused(StatusCode::PRECONDITION_FAILED, format!("the condition does not hold: {there}"))
+    let there = current
+        .map_or("the key does not exist".to_owned(), |version| format!("the current version is {version}"));
+    refused(StatusCode::PRECONDITION_FAILED, format!("precondition failed: {there}"))
 }
 
 fn not_found() -> ProblemDetails {

@@ -29,7 +29,7 @@ const RAFT_AFTER_HTTP: u16 = 1000;
 
 impl Peer {
     fn read(text: &str) -> Result<Self, String> {
-        let wrong = || format!("the peer `{text}` is none: write each as NAME=HOST:RAFT_PORT:HTTP_PORT");
+        let wrong = || format!("invalid peer `{text}`: use NAME=HOST:RAFT_PORT:HTTP_PORT");
         let (name, place) = text.trim().split_once('=').ok_or_else(wrong)?;
         let (place, http_port) = place.rsplit_once(':').ok_or_else(wrong)?;
         let (host, raft_port) = place.rsplit_once(':').ok_or_else(wrong)?;
@@ -66,8 +66,7 @@ impl Layout {
     /// # Errors
     /// A sentence that says what to give.
     pub fn of(settings: &Settings) -> Result<Self, String> {
-        let name =
-            settings.node.clone().ok_or("a node of a cluster needs its id: give it --node, or --node-id")?;
+        let name = settings.node.clone().ok_or("a cluster node needs an ID: set --node or --node-id")?;
         let given = settings.cluster.peers.as_deref().unwrap_or_default();
         let given: Vec<&str> = given.split(',').filter(|peer| !peer.trim().is_empty()).collect();
         let peers = match &given[..] {
@@ -76,7 +75,7 @@ impl Layout {
         };
         let own = peers.iter().position(|peer| peer.name == name);
         let own = own.ok_or_else(|| {
-            format!("`{name}` is not among its peers: --peers names every node, itself too")
+            format!("`{name}` is not among its peers: --peers must list every node, including this one")
         })?;
         let mut layout = Self { peers, own };
         if let Some(port) = settings.cluster.raft_port {
@@ -119,7 +118,7 @@ impl Layout {
 fn counted(name: &str, settings: &Settings) -> Result<Vec<Peer>, String> {
     let wrong = || {
         format!(
-            "`{name}` cannot be found among its peers: call the nodes node0, node1 and node2, on ports that count up, or give --peers"
+            "`{name}` cannot be found among its peers: name the nodes node0, node1 and node2 on consecutive ports, or set --peers"
         )
     };
     let digits = name.trim_start_matches(|c: char| !c.is_ascii_digit());

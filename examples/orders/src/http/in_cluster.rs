@@ -86,7 +86,7 @@ async fn night(Extension(cluster): Extension<InCluster>) -> Result<Response, Pro
         .map_err(|error| unfinished(&error))?;
     match done {
         Some(night) => Ok(Json(night).into_response()),
-        None => Err(ProblemDetails::new(StatusCode::CONFLICT, "another node is at it")
+        None => Err(ProblemDetails::new(StatusCode::CONFLICT, "another node is already counting")
             .code("orders.nightly-held")
             .executed(Executed::No)),
     }
@@ -97,7 +97,7 @@ fn unfinished(error: &NightError) -> ProblemDetails {
         NightError::Cluster(error) => away(error),
         NightError::Orders(store) => {
             tracing::warn!(%store, "the orders could not be counted");
-            let detail = "the store of the orders does not answer now, try again later";
+            let detail = "the order store is unavailable, try again later";
             ProblemDetails::new(StatusCode::SERVICE_UNAVAILABLE, detail)
                 .executed(error.executed())
                 .retry_after(1)
@@ -106,8 +106,8 @@ fn unfinished(error: &NightError) -> ProblemDetails {
 }
 
 fn away(error: &Error) -> ProblemDetails {
-    tracing::warn!(%error, "the cluster does not answer");
-    let detail = "the cluster does not answer now, try again later";
+    tracing::warn!(%error, "the cluster is unavailable");
+    let detail = "the cluster is unavailable, try again later";
     ProblemDetails::new(StatusCode::SERVICE_UNAVAILABLE, detail).executed(error.executed()).retry_after(1)
 }
 

@@ -31,15 +31,15 @@ pub(super) fn document(api: &ApiRouter<Shared>, role: Role, with_tokens: bool, i
             json!([{ "name": "id", "in": "path", "required": true, "schema": { "type": "string" } }]);
         paths["/orders/{id}/shipping-number"]["post"] = number;
         paths["/shipping/last"]["get"] = operation("The last shipping number.", &schema::<LastNumber>());
-        paths["/report"]["get"] = operation("What the leader reported last.", &json!({ "type": "object" }));
+        paths["/report"]["get"] = operation("The leader's latest report.", &json!({ "type": "object" }));
         paths["/jobs/nightly"]["post"] =
             operation("Counts the orders, once for all nodes.", &schema::<Night>());
     }
     for (path, summary) in [
-        ("/health", "The state of the node, and of what it depends on."),
-        ("/livez", "Tells whether the process answers."),
-        ("/readyz", "Tells whether the node should get work."),
-        ("/metrics", "What the node measures, for Prometheus."),
+        ("/health", "The health of the node and its dependencies."),
+        ("/livez", "Liveness probe."),
+        ("/readyz", "Readiness probe."),
+        ("/metrics", "The node's metrics in Prometheus format."),
     ] {
         let mut open_to_all = operation(summary, &json!({}));
         open_to_all["security"] = json!([]);
@@ -52,9 +52,9 @@ pub(super) fn document(api: &ApiRouter<Shared>, role: Role, with_tokens: bool, i
 fn operation(summary: &str, schema: &Value) -> Value {
     let problem = json!({ "schema": { "$ref": "#/components/schemas/ProblemDetails" } });
     json!({ "summary": summary, "responses": {
-        "200": { "description": "The answer.", "content": { "application/json": { "schema": schema } } },
-        "4XX": { "description": "The request was refused.", "content": { "application/problem+json": problem } },
-        "503": { "description": "Ask again later.", "content": { "application/problem+json": problem } },
+        "200": { "description": "The response.", "content": { "application/json": { "schema": schema } } },
+        "4XX": { "description": "The request was rejected.", "content": { "application/problem+json": problem } },
+        "503": { "description": "Try again later.", "content": { "application/problem+json": problem } },
     } })
 }
 

@@ -30,7 +30,7 @@ impl InProcessOrders {
             return Ok(stored.clone());
         }
         if orders.len() >= Self::ORDERS_MAX {
-            return Err(StoreError::refused("this process keeps no more orders: give it NATS or Redis"));
+            return Err(StoreError::refused("the in-memory order store is full; use NATS or Redis"));
         }
         orders.insert(order.order_id, (order.clone(), 1));
         Ok(order.clone())

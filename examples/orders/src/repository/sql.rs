@@ -146,7 +146,7 @@ fn within<'a, T>(
     asked: impl Future<Output = Result<T, StoreError>> + Send + 'a,
 ) -> BoxFuture<'a, Result<T, StoreError>> {
     Box::pin(async {
-        let late = |_| Err(StoreError::unavailable("the database did not answer in time"));
+        let late = |_| Err(StoreError::unavailable("the database timed out"));
         timeout(ANSWERS_WITHIN, asked).await.unwrap_or_else(late)
     })
 }

@@ -67,9 +67,9 @@ impl Fleet {
         let node = &mut self.nodes[index];
         node.signal(Signal::TERM);
         let status = node.ended(ENDS_WITHIN).await;
-        let report = node.said(" ended: finished ").unwrap_or_default();
+        let report = node.said(" stopped: finished ").unwrap_or_default();
         assert!(status.success(), "{status}: {:?}", node.lines());
-        assert!(report.contains("lost 0,") && report.contains("HTTP requests cut off: 0"), "{report}");
+        assert!(report.contains("lost 0,") && report.contains("HTTP requests aborted: 0"), "{report}");
         self.nodes[index] = node.start_again().await;
     }
 }

@@ -25,7 +25,7 @@ async fn a_signal_ends_a_node_in_order_while_the_others_go_on() {
         for node in [&mut second, &mut third] {
             let status = node.ended(ENDS_WITHIN).await;
             assert!(status.success(), "{status}: {:?}", node.lines());
-            assert!(node.said(" ended: finished ").is_some(), "{:?}", node.lines());
+            assert!(node.said(" stopped: finished ").is_some(), "{:?}", node.lines());
         }
         assert!(begun.elapsed() < ENDS_WITHIN);
     };

@@ -35,7 +35,7 @@ fn a_node_that_is_not_among_its_peers_is_refused_with_what_to_give() {
     let peers = ["--peers", "a=127.0.0.1:6001:5001"];
     let node = ["node", "--cluster", "--listen", "127.0.0.1:0", "--node", "b"];
     check(&[&node[..], &peers].concat(), 1, &["`b` is not among its peers"]);
-    check(&["node", "--cluster", "--listen", "127.0.0.1:0"], 1, &["needs its id", "--node"]);
+    check(&["node", "--cluster", "--listen", "127.0.0.1:0"], 1, &["needs an ID", "--node"]);
 }
 
 #[test]
@@ -50,5 +50,5 @@ fn nodes_on_several_machines_need_a_secret() {
     let peers = "a=10.0.0.1:6001:5001,b=10.0.0.2:6001:5001";
     let node = ["node", "--cluster", "--listen", "127.0.0.1:0", "--node", "a", "--peers", peers];
     check(&node, 1, &["--cluster-secret", "openssl rand -hex 32"]);
-    check(&[&node[..], &["--cluster-secret", "short"]].concat(), 1, &["at least 16 are needed"]);
+    check(&[&node[..], &["--cluster-secret", "short"]].concat(), 1, &["needs at least 16"]);
 }

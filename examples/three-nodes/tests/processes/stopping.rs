@@ -18,8 +18,8 @@ async fn ctrl_c_ends_the_leader_in_order_while_the_others_go_on() {
     let status = nodes.nodes[leads].ended().await;
     let said = nodes.nodes[leads].said();
     assert!(status.success(), "{status}: {said:#?}");
-    assert!(said.iter().any(|line| line.ends_with("ended; HTTP requests cut off: 0")), "{said:#?}");
-    assert!(said.iter().any(|line| line.contains("leadership was handed over")), "{said:#?}");
+    assert!(said.iter().any(|line| line.ends_with("stopped; HTTP requests aborted: 0")), "{said:#?}");
+    assert!(said.iter().any(|line| line.contains("transferred leadership")), "{said:#?}");
     nodes.settled_without(&[leads]).await;
     nodes.start_again(leads);
     nodes.settled().await;

@@ -63,8 +63,8 @@ async fn a_checkout_is_paid_or_refused_and_a_refused_one_gives_the_goods_back() 
     let refused = |reason: &str| CheckoutStatus::Refused { reason: reason.into() };
     for (order, expected) in [
         (1, CheckoutStatus::Paid),
-        (2, refused("4 are wanted, 3 are there")),
-        (3, refused("the bank refuses so much at once")),
+        (2, refused("4 requested, but only 3 in stock")),
+        (3, refused("the amount exceeds the bank's limit")),
         (4, CheckoutStatus::Pending),
     ] {
         assert_eq!(shop.query(GetCheckout { order }).await.expect("an answer"), expected, "{order}");

@@ -32,7 +32,7 @@ impl<'de> de::Visitor<'de> for TextList {
         let mut texts = BTreeMap::new();
         while let Some((key, text)) = map.next_entry::<String, String>()? {
             let place: u32 =
-                key.parse().map_err(|_| de::Error::custom(format!("{key:?} is no place in a list")))?;
+                key.parse().map_err(|_| de::Error::custom(format!("{key:?} is not a list index")))?;
             texts.insert(place, text);
         }
         Ok(texts.into_values().collect())

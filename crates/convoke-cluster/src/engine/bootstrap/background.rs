@@ -73,7 +73,7 @@ async fn attend_learners(node: &RaftNode) {
         if node.leading().term_here().is_some()
             && let Err(reply) = node.attend_learners(Instant::now() + WITHIN).await
         {
-            tracing::debug!(?reply, "a learner does not vote yet");
+            tracing::debug!(?reply, "a learner has not been promoted to voter yet");
         }
         sleep(AGAIN).await;
     }
@@ -87,7 +87,7 @@ async fn finish_changes(node: &RaftNode) {
         if node.leading().term_here().is_some()
             && let Err(reply) = node.finish_change(Instant::now() + WITHIN).await
         {
-            tracing::debug!(?reply, "a change of the members is not finished yet");
+            tracing::debug!(?reply, "a membership change has not finished yet");
             sleep(AGAIN).await;
             continue;
         }

@@ -73,7 +73,7 @@ impl NodeBootstrap {
             tracing::warn!(
                 wanted,
                 id = place.id,
-                "this node keeps the number that stands on its disk, and not the one of its configuration"
+                "this node uses the ID stored on its disk, not the configured one"
             );
         }
         match known {
@@ -83,8 +83,8 @@ impl NodeBootstrap {
                 Some(id) if fresh || self.config.founders.len() == 1 => self.found(id, fresh).await,
                 None if fresh => Ok((self.join(self.config.join.clone()).await?, false)),
                 _ => Err(Error::storage(
-                    "the state of this node was recovered from a lost cluster, and no cluster was founded with it: \
-                     empty its folder, or start it as the only member of `initial_cluster`",
+                    "this node's state was recovered from a lost cluster, but no cluster was bootstrapped \
+                     from it; empty its directory, or start it as the only member of `initial_cluster`",
                 )),
             },
         }
@@ -100,13 +100,15 @@ impl NodeBootstrap {
             let agreed = self.disk.plate.place.map(|place| place.cluster_id);
             match heard.next(id, agreed, &self.config.founders) {
                 // What was recovered says who is a member.
-                FoundingStep::Begin { cluster_id, first } => return Ok((ClusterPlace { cluster_id, id }, first && fresh)),
+                FoundingStep::Begin { cluster_id, first } => {
+                    return Ok((ClusterPlace { cluster_id, id }, first && fresh));
+                }
                 FoundingStep::Name => {
                     if let Some(member) = self.listen().await {
                         if !may_join {
                             return Err(self.is_founded_already(id, &member));
                         }
-                        tracing::warn!(%member, "this node has no state, and joins the cluster that it once founded");
+                        tracing::warn!(%member, "this node has no state; rejoining the cluster that it bootstrapped");
                         return Ok((self.join(vec![member.address().to_owned()]).await?, false));
                     }
                     // Each disk is named once, at random, and founds one cluster at most.
@@ -119,17 +121,17 @@ impl NodeBootstrap {
                 }
                 FoundingStep::AskToEnter => match self.enter(id, &heard).await {
                     Ok(Some(place)) => return Ok((place, false)),
-                    Ok(None) => self.waits("the cluster has no leader that could let this node in"),
+                    Ok(None) => self.waits("the cluster has no leader to admit this node"),
                     Err(error) if may_join => {
-                        tracing::warn!(%error, "this node joins the cluster as a new member");
+                        tracing::warn!(%error, "joining the cluster as a new member");
                         let others = self.config.founders.values().map(|member| member.raft.clone());
                         return Ok((self.join(others.collect()).await?, false));
                     }
                     Err(error) => return Err(error),
                 },
                 FoundingStep::Wait => self.waits(
-                    "too few of the other founders can be reached to begin a cluster; the one with the lowest number \
-                     has to be there",
+                    "too few initial members are reachable to bootstrap a cluster; the one with the lowest \
+                     ID must be running",
                 ),
             }
             self.say(&mut next_word);
@@ -143,7 +145,7 @@ impl NodeBootstrap {
         let founders = &self.config.founders;
         let lone = founders.len() == 1;
         let wait = if lone {
-            self.waits("this node listens whether a member of an earlier cluster of this name calls, before it founds one");
+            self.waits("checking for members of an existing cluster with this name before bootstrapping");
             self.config.timing.lease() * LISTEN_LEASES + LISTEN_LONGER
         } else {
             Duration::ZERO
@@ -155,10 +157,10 @@ impl NodeBootstrap {
 
     fn is_founded_already(&self, id: NodeId, member: &ForeignMember) -> Error {
         Error::refused(format!(
-            "this node has no state and was to found the cluster {:?}, but {member} belongs to one of that name, {}, and \
-             calls this node as a member of it. So nothing was founded. When this node lost its folder, start it with \
-             `auto_join`, and it joins that cluster in the place of member {id}. To found another cluster, give it \
-             another `name`",
+            "cannot bootstrap the cluster {:?}: this node has no state, but {member} belongs to an \
+             existing cluster with that name, {}, and lists this node as a member. If this node lost its \
+             directory, start it with `auto_join` to replace member {id}. To bootstrap a separate cluster, \
+             use another `name`",
             self.config.cluster, member.cluster_id
         ))
     }
@@ -222,11 +224,11 @@ impl NodeBootstrap {
                 Some(Invitation { place, leader }) => match self.settle_told(place, &leader, members).await {
                     Ok(true) => Some(place),
                     Ok(false) => {
-                        self.waits("this node was added, and no leader answers it yet");
+                        self.waits("this node was added, but no leader has replied yet");
                         None
                     }
                     Err(error) => {
-                        tracing::warn!(%error, "this node was told a place that is not its own, and takes none");
+                        tracing::warn!(%error, "ignoring a member ID that was assigned to another node");
                         not_ours = Some(Invitation { place, leader });
                         None
                     }
@@ -269,8 +271,8 @@ impl NodeBootstrap {
 
     fn waits_to_be_added(&self, name: &str) {
         self.waits(format!(
-            "this node waits to be added to the cluster as {name:?} at {}: call `add_voter` on a member, or start this node \
-             with `auto_join` and `join`",
+            "this node is waiting to be added to the cluster as {name:?} at {}: call `add_voter` on a \
+             member, or start this node with `auto_join` and `join`",
             self.address
         ));
     }
@@ -285,7 +287,7 @@ impl NodeBootstrap {
         let leaders = match leaders_known_at(&calls, &self.address, members).await {
             Ok(leaders) => leaders,
             Err(error) => {
-                self.waits(format!("no address of `join` answers this node: {error}"));
+                self.waits(format!("no address in `join` responds: {error}"));
                 return Ok(None);
             }
         };
@@ -293,7 +295,7 @@ impl NodeBootstrap {
             self.waits_to_be_added(name);
             return Ok(None);
         }
-        let mut why = "no leader is known there".to_owned();
+        let mut why = "that node knows no leader".to_owned();
         let member = Member {
             http: self.config.http.clone(),
             disk: Some(self.disk.plate.disk),
@@ -314,7 +316,7 @@ impl NodeBootstrap {
                 Err(error) => why = error.to_string(),
             }
         }
-        self.waits(format!("this node asks to join the cluster, and is not in yet: {why}"));
+        self.waits(format!("this node has not joined the cluster yet: {why}"));
         Ok(None)
     }
 
@@ -323,7 +325,7 @@ impl NodeBootstrap {
         if Instant::now() >= *next_word {
             *next_word = Instant::now() + SAY_EVERY;
             if let super::NodePhase::Waiting(what) = &*self.phase.borrow() {
-                tracing::warn!(what, "this node has no place in the cluster yet");
+                tracing::warn!(what, "this node is not a member of the cluster yet");
             }
         }
     }

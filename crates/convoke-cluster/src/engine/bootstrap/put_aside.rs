@@ -55,7 +55,10 @@ pub(crate) async fn put_aside_if_removed(
                 _ => return Ok(()),
             }
         }
-        tracing::warn!(id = place.id, "this node was removed: its state is put aside, and it joins anew");
+        tracing::warn!(
+            id = place.id,
+            "this node was removed; moving its state aside and rejoining as a new member"
+        );
     }
     let put = tokio::task::spawn_blocking(move || put_aside(&path)).await;
     put.map_err(io::Error::other).and_then(|done| done).map_err(disk_failed)

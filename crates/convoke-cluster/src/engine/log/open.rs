@@ -111,7 +111,7 @@ fn lock(folder: &Path) -> io::Result<File> {
             Err(TryLockError::WouldBlock) if Instant::now() < until => thread::sleep(LOCK_WAIT_STEP),
             Err(TryLockError::WouldBlock) => {
                 let text = format!(
-                    "{} is locked: another process uses this log; each node needs a folder of its own",
+                    "{} is locked: another process uses this log; give each node a separate directory",
                     path.display()
                 );
                 return Err(io::Error::new(io::ErrorKind::ResourceBusy, text));

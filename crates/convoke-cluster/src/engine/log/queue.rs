@@ -101,10 +101,10 @@ impl LogQueue {
 }
 
 pub(super) fn stuck() -> io::Error {
-    let text = format!("the disk of the log did not answer within {} s", DISK_WAIT_MAX.as_secs());
+    let text = format!("the log's disk did not respond within {} s", DISK_WAIT_MAX.as_secs());
     io::Error::new(io::ErrorKind::TimedOut, text)
 }
 
 fn ended() -> io::Error {
-    io::Error::other("the thread of the log ended")
+    io::Error::other("the log writer thread exited")
 }

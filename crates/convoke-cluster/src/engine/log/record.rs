@@ -70,8 +70,7 @@ pub(super) fn put(to: &mut Vec<u8>, at: RecordPlace, settled: u64, record: &LogR
     *to = postcard::to_extend(record, std::mem::take(to)).map_err(io::Error::other)?;
     let (frame, body) = to[from..].split_at_mut(FRAME_BYTES);
     if body.len() > RECORD_BYTES_MAX {
-        let text =
-            format!("{} bytes are more than the {RECORD_BYTES_MAX} of an entry of the log", body.len());
+        let text = format!("a log entry has {} bytes, and the limit is {RECORD_BYTES_MAX}", body.len());
         return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
     }
     let bytes = u32::try_from(body.len()).expect("it was compared with the limit");
@@ -90,7 +89,7 @@ pub(super) fn read(bytes: &[u8], at: RecordPlace) -> Result<FramedRecord, Unread
     let version = bytes[12];
     if version != VERSION {
         return Err(UnreadableRecord::Unknown(format!(
-            "a record is of version {version}, known is {VERSION}"
+            "a record has version {version}, but this program reads version {VERSION}"
         )));
     }
     let record = postcard::from_bytes(body).map_err(|error| UnreadableRecord::Unknown(error.to_string()))?;
@@ -158,6 +157,9 @@ mod tests {
         let sum = checksum(here, &bytes[..FRAME_BYTES], &bytes[FRAME_BYTES..]);
         bytes[4..8].copy_from_slice(&sum.to_le_bytes());
         let Err(UnreadableRecord::Unknown(said)) = read(&bytes, here) else { panic!("it is not known") };
-        assert_eq!(said, format!("a record is of version {}, known is {VERSION}", VERSION + 1));
+        assert_eq!(
+            said,
+            format!("a record has version {}, but this program reads version {VERSION}", VERSION + 1)
+        );
     }
 }

@@ -83,7 +83,7 @@ impl LogReplay {
                 }
                 Err(UnreadableRecord::Unknown(what)) => return Err(damaged(&reader.path, at.offset, &what)),
                 Err(UnreadableRecord::Nothing | UnreadableRecord::Broken) if at.offset == 0 => {
-                    return Err(damaged(&reader.path, 0, "its first record is not whole"));
+                    return Err(damaged(&reader.path, 0, "its first record is incomplete"));
                 }
                 Err(UnreadableRecord::Nothing | UnreadableRecord::Broken) => break,
             }
@@ -102,8 +102,12 @@ impl LogReplay {
     ) -> io::Result<()> {
         match record {
             LogRecord::Head(head) if at.offset == 0 => return self.head(reader, head),
-            _ if at.offset == 0 => return Err(damaged(&reader.path, 0, "its first record is another")),
-            LogRecord::Head(_) => return Err(damaged(&reader.path, at.offset, "it begins a second time")),
+            _ if at.offset == 0 => {
+                return Err(damaged(&reader.path, 0, "its first record is not a segment header"));
+            }
+            LogRecord::Head(_) => {
+                return Err(damaged(&reader.path, at.offset, "it has a second segment header"));
+            }
             LogRecord::Entry(entry) => {
                 let id = entry.log_id;
                 self.index
@@ -122,7 +126,7 @@ impl LogReplay {
 
     fn head(&mut self, reader: &SegmentReader, head: SegmentHead) -> io::Result<()> {
         if head.number != reader.number {
-            return Err(damaged(&reader.path, 0, "it is another segment under this name"));
+            return Err(damaged(&reader.path, 0, "its header does not match its file name"));
         }
         match &self.previous {
             None => {
@@ -136,7 +140,7 @@ impl LogReplay {
                 return Err(damaged(&previous.path, found.end, &text));
             }
             Some((previous, found)) if found.end != head.previous_bytes => {
-                return Err(damaged(&previous.path, found.end, "a record in its middle is not whole"));
+                return Err(damaged(&previous.path, found.end, "a record in the middle is incomplete"));
             }
             Some(_) => {}
         }
@@ -164,15 +168,15 @@ fn refuse_damage_within(reader: &SegmentReader, bytes: &[u8], end: u64) -> io::R
     for offset in from..to {
         let at = RecordPlace { segment: reader.number, offset: offset as u64 };
         if record::intact(&bytes[offset..], at).is_ok_and(|(settled, _)| settled > end) {
-            return Err(damaged(&reader.path, end, "a record in its middle is not whole"));
+            return Err(damaged(&reader.path, end, "a record in the middle is incomplete"));
         }
     }
     Ok(())
 }
 
 pub(super) fn damaged(path: &Path, offset: u64, what: &str) -> io::Error {
-    let advice = "Entries that were acknowledged may be gone, so this node must not vote with it: keep the files for \
-                  inspection, start the node in an empty folder as a new member and remove the old one";
+    let advice = "Acknowledged entries may be lost, so this node must not vote with this log. Keep the files for \
+     inspection, start the node in an empty directory as a new member, and remove the old member";
     let text = format!("the log is damaged at byte {offset} of {}: {what}. {advice}", path.display());
     io::Error::new(io::ErrorKind::InvalidData, text)
 }

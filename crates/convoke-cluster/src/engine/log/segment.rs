@@ -145,7 +145,7 @@ impl SegmentReader {
         }
         match record::read(&framed, RecordPlace { segment: self.number, offset }) {
             Ok(record::FramedRecord { record: LogRecord::Entry(entry), .. }) => Ok(entry),
-            _ => Err(super::recover::damaged(&self.path, offset, "an entry that was written is not there")),
+            _ => Err(super::recover::damaged(&self.path, offset, "a written entry is missing")),
         }
     }
 }

@@ -155,7 +155,7 @@ impl LogWriter {
         self.counters.synced(took);
         self.unsynced = UnsyncedEntries::default();
         if took > SLOW_SYNC {
-            warn!(took_ms = took.as_millis(), "the disk of the log is slow: elections may follow");
+            warn!(took_ms = took.as_millis(), "the log's disk is slow; this may cause elections");
         }
         Ok(())
     }

@@ -68,7 +68,7 @@ async fn begin_session(dial: &PeerConnection, timing: LinkTiming) -> Result<Link
             away.over().await;
             Err(away.to_string())
         }
-        Err(_) => Err("no connection in time".to_owned()),
+        Err(_) => Err("timed out connecting".to_owned()),
     }
 }
 
@@ -151,7 +151,7 @@ impl AppendQueue {
                     }
                 }
                 AppendStep::Silence => {
-                    let why = format!("the peer answered no append for {:?}", self.timing.answer);
+                    let why = format!("the peer acknowledged no append for {:?}", self.timing.answer);
                     self.session.cut(&why);
                     return Some(self.fail(why));
                 }

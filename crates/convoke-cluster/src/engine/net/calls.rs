@@ -45,7 +45,7 @@ impl TimedRequest {
         Box::pin(async move {
             if from.is_none() && !self.ask.is_for_a_place() {
                 // Not final: this may be a node without state where the leader was, and another one leads soon.
-                let message = "whoever asks this must be a member, and know whom it asks".to_owned();
+                let message = "this request needs a member ID and a target node".to_owned();
                 return Ok(MemberResponse::Failed { kind: ErrorKind::Unavailable, message });
             }
             let deadline = Instant::now() + Duration::from_millis(self.within_ms).min(WITHIN_MAX);
@@ -87,11 +87,11 @@ impl MemberCalls {
         };
         let room = timeout_at(deadline, bytes.acquire_many(weight(&ask))).await;
         let _room = room
-            .map_err(|_| Error::overloaded("too many bytes are on their way to other members"))?
+            .map_err(|_| Error::overloaded("too many bytes are in flight to other members"))?
             .map_err(|_| Error::stopped())?;
         let link = timeout_at(deadline, self.peers.dial(id, raft, purpose).link()).await;
         let link = link
-            .map_err(|_| unavailable("no connection in time"))?
+            .map_err(|_| unavailable("timed out connecting"))?
             .map_err(|away| unavailable(&away.to_string()))?;
         let asked = TimedRequest::new(ask, deadline);
         link.ask(FrameKind::Ask, &asked, deadline).await.map_err(|error| match error {

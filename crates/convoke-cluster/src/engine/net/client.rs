@@ -91,7 +91,7 @@ impl<P> RaftClient<P> {
         // openraft gives up then in any case; the connection stays, and late answers on it are dropped.
         let deadline = Instant::now() + option.hard_ttl();
         let link = timeout_at(deadline, self.control.link()).await;
-        let link = link.map_err(|_| unreachable("no connection in time"))?.map_err(unreachable)?;
+        let link = link.map_err(|_| unreachable("timed out connecting"))?.map_err(unreachable)?;
         link.ask(kind, question, deadline).await.map_err(unreachable)
     }
 }
@@ -106,7 +106,7 @@ impl<P: SnapshotParcel> RaftNetworkV2<Types> for RaftClient<P> {
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let answer = self.control(FrameKind::Heartbeat, &request, &option).await?;
         if answer == AppendEntriesResponse::Conflict && request.prev_log_id.is_none() {
-            return Err(unreachable("the peer is in conflict with the beginning of the log"));
+            return Err(unreachable("the peer reported a conflict at the start of the log"));
         }
         Ok(answer)
     }

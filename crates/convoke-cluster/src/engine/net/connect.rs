@@ -170,14 +170,14 @@ impl PeerConnectionInner {
         let PeerAddress { id, at, purpose } = &self.callee;
         let wire = timeout(timing.connect, connect.connect(*id, at)).await;
         let wire =
-            wire.map_err(|_| (format!("{at} took no connection within {:?}", timing.connect), false))?;
-        let wire = wire.map_err(|error| (format!("no connection to {at}: {error}"), false))?;
+            wire.map_err(|_| (format!("timed out connecting to {at} after {:?}", timing.connect), false))?;
+        let wire = wire.map_err(|error| (format!("failed to connect to {at}: {error}"), false))?;
         let (read, mut write) = tokio::io::split(wire);
         let mut frames = FrameReader::new(read);
         let greeted =
             timeout(timing.handshake, handshake::call(&mut frames, &mut write, us, *id, *purpose)).await;
         let greeted =
-            greeted.map_err(|_| (format!("{at} did not answer within {:?}", timing.handshake), false))?;
+            greeted.map_err(|_| (format!("{at} did not respond within {:?}", timing.handshake), false))?;
         greeted.map_err(|error| {
             if let HandshakeError::Foreign(cluster_id) = error {
                 us.meets(ForeignMember::met(cluster_id, *id, at));
@@ -186,7 +186,7 @@ impl PeerConnectionInner {
                 error,
                 HandshakeError::Refused(_) | HandshakeError::Unproven | HandshakeError::Foreign(_)
             );
-            (format!("no conversation with {at}: {error}"), refused)
+            (format!("handshake with {at} failed: {error}"), refused)
         })?;
         Ok(MemberLink::start(*purpose, *timing, frames, write))
     }
@@ -197,9 +197,9 @@ impl PeerConnectionInner {
         let pause = if refused { timing.refused } else { timing.pause(state.failures, self.salt()) };
         let PeerAddress { id, purpose, .. } = &self.callee;
         if state.failures.is_power_of_two() {
-            tracing::warn!(peer = ?id, ?purpose, reason = %why, ?pause, "a member cannot be reached, will try again");
+            tracing::warn!(peer = ?id, ?purpose, reason = %why, ?pause, "a member is unreachable; retrying");
         } else {
-            tracing::debug!(peer = ?id, ?purpose, reason = %why, ?pause, "a member still cannot be reached");
+            tracing::debug!(peer = ?id, ?purpose, reason = %why, ?pause, "a member is still unreachable");
         }
         state.phase = DialPhase::Down { until: Instant::now() + pause, why };
     }

@@ -75,7 +75,7 @@ impl MemberLink {
         let ours = Arc::clone(&waiting);
         let reader = tokio::spawn(async move {
             let why = match read(from, purpose, &ours).await {
-                Ok(()) => "the peer hung up".to_owned(),
+                Ok(()) => "the peer closed the connection".to_owned(),
                 Err(error) => format!("the connection broke: {error}"),
             };
             ours.close(&why);
@@ -107,13 +107,13 @@ impl MemberLink {
         A: DeserializeOwned,
     {
         let questions_max = self.inner.purpose.questions_max();
-        let busy = |_| LinkError::NotSent(format!("{questions_max} questions are under way"));
+        let busy = |_| LinkError::NotSent(format!("{questions_max} requests are already in flight"));
         let permit = timeout_at(deadline, self.inner.questions.acquire()).await.map_err(busy)?;
         let _permit = permit.map_err(|_| LinkError::NotSent("closed".to_owned()))?;
         let mut session = self.open(1)?;
         timeout_at(deadline, session.send(kind, question))
             .await
-            .map_err(|_| LinkError::NotSent("the connection takes nothing".to_owned()))??;
+            .map_err(|_| LinkError::NotSent("the connection is not accepting writes".to_owned()))??;
         match timeout_at(deadline, session.answer()).await {
             Ok(answer) => answer?.read().map_err(|error| LinkError::Lost(error.to_string())),
             Err(_) => {
@@ -121,7 +121,7 @@ impl MemberLink {
                 if self.inner.purpose != ConnectionPurpose::Requests {
                     self.cut_when_silent();
                 }
-                Err(LinkError::Lost("no answer in time".to_owned()))
+                Err(LinkError::Lost("timed out waiting for a reply".to_owned()))
             }
         }
     }
@@ -163,7 +163,7 @@ impl MemberLink {
     pub(crate) fn cut_when_silent(&self) {
         let silence = self.inner.waiting.silence();
         if silence >= self.inner.timing.answer {
-            self.cut(&format!("the peer answered nothing for {silence:?}"));
+            self.cut(&format!("the peer sent no reply for {silence:?}"));
         }
     }
 }

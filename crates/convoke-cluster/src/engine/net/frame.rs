@@ -27,17 +27,17 @@ pub(crate) struct WireFrame {
 /// The reason why bytes are no frame, or none that may come here.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FrameError {
-    #[error("a frame of {0} bytes has no room for its head")]
+    #[error("a frame of {0} bytes is too short for its header")]
     TooShort(usize),
-    #[error("frames of version {0}, ours are of version {VERSION}")]
+    #[error("received a frame of version {0}, but this node uses version {VERSION}")]
     Version(u8),
     #[error("a frame of the unknown kind {0}")]
     UnknownKind(u8),
-    #[error("a frame {0:?} where none may come")]
+    #[error("unexpected frame {0:?}")]
     Unexpected(FrameKind),
-    #[error("a frame {kind:?} of {bytes} bytes, {bytes_max} are the most")]
+    #[error("a {kind:?} frame has {bytes} bytes, and the limit is {bytes_max}")]
     TooLarge { kind: FrameKind, bytes: usize, bytes_max: usize },
-    #[error("a frame {kind:?} that cannot be read: {why}")]
+    #[error("failed to decode a {kind:?} frame: {why}")]
     Body { kind: FrameKind, why: String },
 }
 

@@ -105,7 +105,7 @@ fn may_talk(
 fn nonce() -> io::Result<[u8; 32]> {
     let mut nonce = [0; 32];
     let filled = SystemRandom::new().fill(&mut nonce);
-    filled.map_err(|_| io::Error::other("the system has no random numbers"))?;
+    filled.map_err(|_| io::Error::other("failed to get random numbers from the operating system"))?;
     Ok(nonce)
 }
 

@@ -50,7 +50,7 @@ impl MemberIdentity {
     pub(crate) fn set_place(&self, ClusterPlace { cluster_id, id }: ClusterPlace) {
         self.set_id(id);
         if self.cluster_id.set(cluster_id).is_err() && self.cluster_id() != Some(cluster_id) {
-            tracing::error!(now = ?self.cluster_id(), wanted = %cluster_id, "a node has one cluster, the first one stays");
+            tracing::error!(now = ?self.cluster_id(), wanted = %cluster_id, "this node already belongs to a cluster; ignoring the new cluster ID");
         }
     }
 
@@ -92,9 +92,9 @@ impl MemberIdentity {
     pub(crate) fn advice(&self) -> Option<String> {
         let (ours, other) = (self.cluster_id()?, self.foreign()?);
         Some(format!(
-            "{other} belongs to another cluster of the name {:?}, {}, and this node to {ours}: they exchange nothing. \
-             Decide which of the two goes on, stop the nodes of the other one, and add them here as new members, with \
-             `add_learner`, `join` and empty folders",
+            "{other} belongs to another cluster named {:?}, {}, and this node belongs to {ours}, so they \
+             cannot communicate. Choose the cluster to keep, stop the other one's nodes, and add them as \
+             new members with `add_learner`, `join` and empty directories",
             self.cluster, other.cluster_id
         ))
     }

@@ -54,11 +54,7 @@ impl MemberListener {
             let Ok(permit) = Arc::clone(&room).try_acquire_owned() else {
                 if let Some(closed) = full.count() {
                     let connections_max = self.connections_max;
-                    tracing::warn!(
-                        connections_max,
-                        closed,
-                        "too many connections of members, closing new ones"
-                    );
+                    tracing::warn!(connections_max, closed, "too many member connections; closing new ones");
                 }
                 continue;
             };
@@ -85,9 +81,9 @@ async fn serve(
         Ok(Ok(wire)) => server.serve(wire, &from.to_string()).await,
         Ok(Err(error)) => {
             if let Some(refused) = server.refused.count() {
-                tracing::warn!(%from, %error, refused, "a connection was refused: TLS failed");
+                tracing::warn!(%from, %error, refused, "rejected a connection: TLS failed");
             }
         }
-        Err(_) => tracing::debug!(%from, "TLS was not set up in time, closing the connection"),
+        Err(_) => tracing::debug!(%from, "TLS handshake timed out; closing the connection"),
     }
 }

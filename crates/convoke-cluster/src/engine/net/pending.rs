@@ -50,7 +50,7 @@ impl PendingAnswers {
     pub(super) fn arrived(&self, number: u64, frame: WireFrame) -> Result<(), &'static str> {
         let mut table = self.table();
         if number > table.next_ticket {
-            return Err("an answer to what was never asked");
+            return Err("received a reply to an unknown request");
         }
         let taken = match table.answers.get(&number) {
             Some(answers) => answers.try_send(frame),
@@ -58,7 +58,7 @@ impl PendingAnswers {
         };
         table.silent_since = (!table.answers.is_empty()).then(Instant::now);
         match taken {
-            Err(mpsc::error::TrySendError::Full(_)) => Err("more answers than questions"),
+            Err(mpsc::error::TrySendError::Full(_)) => Err("received more replies than requests"),
             Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => Ok(()),
         }
     }

@@ -105,7 +105,7 @@ where
             let snapshot = self.file.finish().await.map_err(sentence)?;
             if *snapshot.meta() != meta {
                 return Err(format!(
-                    "the snapshot is another one: it reaches {:?}",
+                    "received a different snapshot, which ends at {:?}",
                     snapshot.meta().last_log_id
                 ));
             }

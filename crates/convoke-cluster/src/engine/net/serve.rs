@@ -61,11 +61,11 @@ impl MemberServer {
             }
             Err(ConnectionEnd::Handshake(error @ (HandshakeError::Foreign(_) | HandshakeError::NoPlace))) => {
                 // They call again and again. Of another cluster, the identity has spoken.
-                tracing::debug!(from = whence, reason = %error, "a connection leads nowhere");
+                tracing::debug!(from = whence, reason = %error, "dropped a connection from outside this cluster");
             }
             Err(ConnectionEnd::Handshake(error)) => {
                 if let Some(refused) = self.refused.count() {
-                    tracing::warn!(from = whence, reason = %error, refused, "a connection was refused");
+                    tracing::warn!(from = whence, reason = %error, refused, "rejected a connection");
                 }
             }
             Err(ConnectionEnd::Connection(hello, error)) => {
@@ -82,13 +82,13 @@ impl MemberServer {
         let accepted = handshake::accept(&mut frames, &mut write, &caller.us, self.seats.are_taken());
         let hello = timeout(caller.timing.handshake, accepted)
             .await
-            .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "no handshake in time").into()))
+            .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "handshake timed out").into()))
             .map_err(ConnectionEnd::Handshake)?;
         let seat = self.seats.take(&hello);
         if let Some(id) = hello.from {
             self.peers.heard(id);
         }
-        tracing::debug!(peer = ?hello.from, purpose = ?hello.purpose, "a member called");
+        tracing::debug!(peer = ?hello.from, purpose = ?hello.purpose, "a member connected");
         let (queue, queued) = write_queue::outbox();
         let conversation = MemberConversation {
             frames,
@@ -109,7 +109,7 @@ impl MemberServer {
         let ended = tokio::select! {
             biased;
             ended = async { tokio::try_join!(talk, write_queue::write(write, queued, caller.timing.stall)) } => ended.map(|_| ()),
-            () = seat.lost() => Err(io::Error::other("the same member called again")),
+            () = seat.lost() => Err(io::Error::other("the same member reconnected")),
         };
         ended.map_err(|error| ConnectionEnd::Connection(hello, error))
     }
@@ -182,7 +182,7 @@ async fn next<R: AsyncRead + Unpin>(
         Ok(Ok(None)) => Ok(None),
         Ok(Err(error)) => Err(error),
         Err(_) => {
-            tracing::debug!(?purpose, "a member asked nothing for a while, hanging up");
+            tracing::debug!(?purpose, "closing an idle member connection");
             Ok(None)
         }
     }

@@ -83,7 +83,7 @@ pub(super) async fn send<P: SnapshotParcel>(
     let unreachable = |why: String| StreamingError::Unreachable(Unreachable::from_string(why));
     let link = timeout(timing.connect + timing.handshake, dial.link()).await;
     let link = link
-        .map_err(|_| unreachable("no connection in time".to_owned()))?
+        .map_err(|_| unreachable("timed out connecting".to_owned()))?
         .map_err(|away| unreachable(away.to_string()))?;
     let session = link.open(CHUNKS_IN_FLIGHT_MAX).map_err(|error| unreachable(error.to_string()))?;
     let mut transfer =
@@ -110,7 +110,7 @@ impl Drop for SnapshotTransfer {
     fn drop(&mut self) {
         if !self.done {
             // What the peer has stored so far goes with the connection, and not when somebody needs the next one.
-            self.session.cut("a snapshot was given up");
+            self.session.cut("aborted a snapshot transfer");
         }
     }
 }
@@ -140,7 +140,7 @@ impl SnapshotTransfer {
             self.acknowledged().await?;
         }
         if self.offset != bytes {
-            let why = format!("a snapshot of {bytes} bytes came to {}", self.offset);
+            let why = format!("a snapshot of {bytes} bytes ended after {}", self.offset);
             return Err(TransferCut::Source(io::Error::other(why)));
         }
         self.session.send(FrameKind::SnapshotEnd, &bytes).await?;
@@ -175,7 +175,7 @@ impl SnapshotTransfer {
         within: std::time::Duration,
     ) -> Result<A, TransferCut> {
         let Ok(answer) = timeout(within, self.session.answer()).await else {
-            let why = format!("the peer said nothing about a snapshot for {within:?}");
+            let why = format!("the peer did not acknowledge the snapshot within {within:?}");
             self.session.cut(&why);
             return Err(TransferCut::Peer(why));
         };

@@ -93,7 +93,7 @@ impl ConnectMembers for TlsWires {
             let wire = self.inner.connect(to, at).await?;
             let stream = self.connector.connect(name, wire).await?;
             if self.speaks.is_some() && stream.get_ref().1.alpn_protocol() != self.speaks {
-                return Err(io::Error::other("no member of a cluster listens behind this TLS"));
+                return Err(io::Error::other("the TLS server is not a cluster member"));
             }
             Ok(Box::new(stream) as BoxWire)
         })
@@ -123,7 +123,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let read = CertificateDer::pem_file_iter(path)
         .and_then(|certificates| certificates.collect::<Result<Vec<_>, _>>());
     match read {
-        Ok(certificates) if certificates.is_empty() => Err(wrong(path, &"it holds no certificate")),
+        Ok(certificates) if certificates.is_empty() => Err(wrong(path, &"the file contains no certificate")),
         Ok(certificates) => Ok(certificates),
         Err(error) => Err(wrong_pem(path, &error)),
     }
@@ -133,7 +133,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
 fn wrong_pem(path: &Path, error: &PemError) -> Error {
     match error {
         PemError::Io(error) => wrong(path, error),
-        _ => wrong(path, &"it does not hold what it should in PEM form"),
+        _ => wrong(path, &"the file does not contain the expected PEM data"),
     }
 }
 

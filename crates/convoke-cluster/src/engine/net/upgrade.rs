@@ -55,7 +55,7 @@ async fn head(wire: &mut BoxWire) -> io::Result<String> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         if head.len() == HEAD_BYTES_MAX {
-            return Err(io::Error::other("the HTTP server's answer has no end"));
+            return Err(io::Error::other("the HTTP server's response is incomplete"));
         }
         head.push(wire.read_u8().await?);
     }

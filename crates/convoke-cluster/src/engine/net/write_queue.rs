@@ -57,5 +57,5 @@ async fn put<W: AsyncWrite + Unpin>(to: &mut W, mut bytes: &[u8], stall: Duratio
 }
 
 fn stalled() -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, "the peer takes nothing")
+    io::Error::new(io::ErrorKind::TimedOut, "the peer is not reading from the connection")
 }

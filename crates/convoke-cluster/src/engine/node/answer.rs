@@ -50,7 +50,7 @@ impl RaftNode {
             MemberRequest::ReadIndex { lease } => Box::pin(self.read_index_here(lease, deadline)).await,
             MemberRequest::Change(change) => Box::pin(self.change_here(change, deadline)).await,
             MemberRequest::TakePlace { place, .. } => failed(&Error::refused(format!(
-                "this node has a place, {}, and takes no other: {place:?}",
+                "this node is already member {} and cannot become {place:?}",
                 self.id
             ))),
             MemberRequest::Handle(request) => Box::pin(self.application.handle(&request)).await,

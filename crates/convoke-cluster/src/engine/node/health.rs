@@ -20,17 +20,17 @@ impl RaftNode {
         match self.leading() {
             KnownLeader::Nobody => CoordinatorHealth::Down("no leader is known".to_owned()),
             KnownLeader::Here { .. } if !self.leadership.borrow().is_leader() => CoordinatorHealth::Down(
-                "this node leads, and no majority has heard from it lately".to_owned(),
+                "this node is the leader, but has not reached a majority recently".to_owned(),
             ),
             KnownLeader::Here { .. } => self.missed(),
             KnownLeader::There { member, .. } if *self.leadership.borrow() == Leadership::NoLeader => {
-                CoordinatorHealth::Down(format!("the leader, {member}, is not heard any more"))
+                CoordinatorHealth::Down(format!("lost contact with the leader, {member}"))
             }
             KnownLeader::There { .. } if members.iter().any(|(id, ..)| *id == self.id) => {
                 CoordinatorHealth::Up
             }
             KnownLeader::There { .. } => {
-                CoordinatorHealth::Degraded("this node is not a member (any more)".to_owned())
+                CoordinatorHealth::Degraded("this node is not a member of the cluster".to_owned())
             }
         }
     }
@@ -52,7 +52,7 @@ impl RaftNode {
         if missed.is_empty() {
             CoordinatorHealth::Up
         } else {
-            CoordinatorHealth::Degraded(format!("not heard lately: {}", missed.join(", ")))
+            CoordinatorHealth::Degraded(format!("no recent contact with: {}", missed.join(", ")))
         }
     }
 }

@@ -59,7 +59,7 @@ impl KnownMembers {
     fn has_come(&self, id: NodeId) -> Result<(), Error> {
         match self.member(id) {
             Some(member) if member.disk.is_none() => {
-                Err(Error::unavailable(format!("{member} has not taken part yet")))
+                Err(Error::unavailable(format!("{member} has not joined yet")))
             }
             _ => Ok(()),
         }
@@ -87,7 +87,7 @@ impl RaftNode {
             return reply;
         }
         let Ok(_changing) = timeout_at(deadline, self.changing.lock()).await else {
-            return failed(&Error::overloaded("another change of the members is under way"));
+            return failed(&Error::overloaded("another membership change is in progress"));
         };
         let done = match change {
             MembershipChange::AddLearner(member) => self.add_learner(member, deadline).await,
@@ -122,7 +122,7 @@ impl RaftNode {
         deadline: Instant,
     ) -> Result<NodeId, MemberResponse> {
         if !crate::config::is_address(&member.raft, false) {
-            let text = format!("{:?} is no address: write `host:port`, such as `10.0.0.4:9081`", member.raft);
+            let text = format!("invalid address {:?}: use `host:port`, such as `10.0.0.4:9081`", member.raft);
             return Err(failed(&Error::refused(text)));
         }
         // A place in the log comes once, and those below are the founders'.
@@ -154,8 +154,8 @@ impl RaftNode {
         let Some(member) = members.member(id) else { return Err(failed(&Error::removed())) };
         if member.disk.is_some_and(|known| known != disk) {
             let text = format!(
-                "node {id} comes with another disk than before, so it may have forgotten how it voted: remove {id}, \
-                 and add it as a new member with `add_voter`; or start it with `auto_join`, and it does that itself"
+                "node {id} has a different disk than before, so it may have lost its vote; remove {id} and \
+                 add it as a new member with `add_voter`, or start it with `auto_join`"
             );
             return Err(failed(&Error::refused(text)));
         }
@@ -219,7 +219,7 @@ impl RaftNode {
             return Ok(new);
         }
         if !voters.remove(&old) || members.member(new).is_none() {
-            let text = format!("{old} must be a voter and {new} a member, to take its place");
+            let text = format!("to replace a voter, {old} must be a voter and {new} must be a member");
             return Err(failed(&Error::refused(text)));
         }
         if old == self.id {
@@ -332,7 +332,7 @@ impl RaftNode {
                 Err(_) => {
                     let behind = matched.map_or(last, |matched| last - matched);
                     let text = format!(
-                        "member {id} lacks {behind} entries of the log: is it up, and can it be reached?"
+                        "member {id} is {behind} log entries behind; check that it is running and reachable"
                     );
                     return Err(failed(&Error::refused(text)));
                 }

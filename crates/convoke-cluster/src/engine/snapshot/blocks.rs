@@ -84,10 +84,13 @@ impl<R: Read> BlockReader<R> {
         let mut magic = MAGIC;
         from.read_exact(&mut magic).map_err(|error| damaged(0, &error.to_string()))?;
         if magic[..7] != MAGIC[..7] {
-            return Err(damaged(0, "it does not begin like a snapshot"));
+            return Err(damaged(0, "the snapshot header is missing"));
         }
         if magic[7] != MAGIC[7] {
-            return Err(damaged(7, &format!("its format is version {}, known is {}", magic[7], MAGIC[7])));
+            return Err(damaged(
+                7,
+                &format!("its format is version {}, but this program reads version {}", magic[7], MAGIC[7]),
+            ));
         }
         let offset = MAGIC.len() as u64;
         let mut reader = Self { from, block: Vec::new(), at: 0, number: 0, offset, ended: false };
@@ -105,14 +108,14 @@ impl<R: Read> BlockReader<R> {
         }
         match self.from.read(&mut [0])? {
             0 => Ok(()),
-            _ => Err(damaged(self.offset, "there is more behind its end")),
+            _ => Err(damaged(self.offset, "there is data after the end marker")),
         }
     }
 
     fn next_block(&mut self) -> io::Result<()> {
         let mut head = [0; 8];
         let cut = |error: io::Error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => damaged(self.offset, "its end is missing"),
+            io::ErrorKind::UnexpectedEof => damaged(self.offset, "the end marker is missing"),
             _ => error,
         };
         self.from.read_exact(&mut head).map_err(cut)?;
@@ -120,7 +123,7 @@ impl<R: Read> BlockReader<R> {
         let bytes = u32::from_le_bytes([a, b, c, d]) as usize;
         // The first block may be longer: a list of members has no limit of its own.
         if bytes > BLOCK_BYTES.max(if self.number == 0 { META_BYTES_MAX } else { 0 }) {
-            return Err(damaged(self.offset, "a block is longer than blocks are"));
+            return Err(damaged(self.offset, "a block exceeds the size limit"));
         }
         self.block.resize(bytes, 0);
         self.from.read_exact(&mut self.block).map_err(cut)?;

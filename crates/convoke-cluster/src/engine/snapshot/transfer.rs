@@ -122,11 +122,11 @@ impl ReceivedSnapshot {
 /// Bounds the time for one piece, from or to the disk.
 async fn within<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     timeout(DISK_WAIT_MAX, work).await.map_err(|_| {
-        let text = format!("the disk of the snapshots did not answer within {} s", DISK_WAIT_MAX.as_secs());
+        let text = format!("the snapshot disk did not respond within {} s", DISK_WAIT_MAX.as_secs());
         io::Error::new(io::ErrorKind::TimedOut, text)
     })?
 }
 
 fn over() -> io::Error {
-    io::Error::other("an earlier piece of the snapshot could not be written")
+    io::Error::other("failed to write an earlier chunk of the snapshot")
 }

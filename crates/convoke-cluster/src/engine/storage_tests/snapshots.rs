@@ -154,7 +154,7 @@ async fn a_snapshot_for_which_the_disk_has_no_room_says_so_and_leaves_nothing() 
     let error = full.expect_err("the disk is full");
     assert_eq!(error.kind(), std::io::ErrorKind::StorageFull, "{error}");
     let said = error.to_string();
-    assert!(said.contains(folder.path().to_str().unwrap()) && said.contains("make room"), "{said}");
+    assert!(said.contains(folder.path().to_str().unwrap()) && said.contains("free disk space"), "{said}");
     assert_eq!(files(folder.path()), before);
 }
 
@@ -178,7 +178,7 @@ async fn a_newer_format_is_named_and_not_read() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("1-1.snapshot"), b"CVKSNAP\x03").unwrap();
     let error = SnapshotFolder::open(folder.path()).expect_err("it is newer").to_string();
-    assert!(error.contains("version 3, known is 2"), "{error}");
+    assert!(error.contains("version 3, but this program reads version 2"), "{error}");
 }
 
 #[tokio::test]

@@ -72,7 +72,7 @@ impl NewestFences {
             let (scope, token): (Bytes, u64) = codec::read_record(from, SCOPE_BYTES_MAX + 32)?;
             fences.by_age.insert((token, scope.clone()));
             if fences.newest.insert(scope, token).is_some() {
-                return Err(damaged("a fence that is there twice"));
+                return Err(damaged("duplicate fencing token name"));
             }
         }
         Ok(fences)

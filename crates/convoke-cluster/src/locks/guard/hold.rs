@@ -78,7 +78,7 @@ impl LockHold {
             sleep_until(at).await;
             next = self.renew().await.map(|sent| sent + third);
         }
-        warn!(lock = self.name(), "lock lost: its lease ended before it was renewed");
+        warn!(lock = self.name(), "lock lost: its lease expired before it was renewed");
         self.valid_until.send_replace(LockValidity::Lost);
         // It may be held in the cluster still, by a renewal that came too late for us.
         self.abandon();
@@ -102,7 +102,7 @@ impl LockHold {
                 }
                 Ok(_) => return None,
                 Err(err) => {
-                    debug!(lock = name, %err, "lock not renewed, will try again");
+                    debug!(lock = name, %err, "failed to renew a lock; retrying");
                     sleep(RENEW_PAUSE).await;
                 }
             }

@@ -24,10 +24,10 @@ impl LockTable {
             let (name, holder, queue): (String, Option<LockHolder>, Vec<LockLease>) =
                 codec::read_record(from, RECORD_BYTES_MAX)?;
             let state = LockState { holder, queue: queue.into() };
-            let Some(due) = state.due() else { return Err(damaged("a lock that nobody holds")) };
+            let Some(due) = state.due() else { return Err(damaged("a lock has no holder")) };
             table.due.insert((due, name.clone()));
             if table.locks.insert(name, state).is_some() {
-                return Err(damaged("a lock that is there twice"));
+                return Err(damaged("duplicate lock"));
             }
         }
         Ok(table)

@@ -38,7 +38,8 @@ pub(super) async fn copy_into(directory: &Path, postgres: &Path) -> Result<(), E
 }
 
 async fn run(command: &mut Command, directory: &Path) -> Result<(), Error> {
-    let failed = |why: String| Error::failed(format!("the data of postgres cannot be made: {why}"));
+    let failed =
+        |why: String| Error::failed(format!("failed to initialize the postgres data directory: {why}"));
     run_as_owner(command.as_std_mut(), directory).map_err(|error| failed(error.to_string()))?;
     let output = timeout(DONE_WITHIN, command.current_dir(directory).kill_on_drop(true).output()).await;
     let output = output.map_err(|_| failed(format!("it took longer than {DONE_WITHIN:?}")))?;

@@ -41,11 +41,11 @@ impl ControlSocket {
 
     /// The raw reply to one inline command.
     pub(super) async fn ask(&self, command: &str) -> Result<String, Error> {
-        let failed = |why: String| Error::failed(format!("redis-server did not answer {command:?}: {why}"));
+        let failed = |why: String| Error::failed(format!("redis-server did not reply to {command:?}: {why}"));
         match timeout(ANSWER_WITHIN, self.exchange(command)).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(error)) => Err(failed(error.to_string())),
-            Err(_) => Err(failed(format!("nothing within {ANSWER_WITHIN:?}"))),
+            Err(_) => Err(failed(format!("timed out after {ANSWER_WITHIN:?}"))),
         }
     }
 

@@ -13,12 +13,12 @@ function tell() {
   if (leader) ledAt = Date.now();
   const missing = members.filter(m => m.health === "missing").map(m => m.node_id);
   const [answer, advice] =
-    !members.length ? ["This node waits for its place.", "It asks to join, or waits to be added: its log says what is in the way."]
-    : !leader && Date.now() - ledAt < NO_LEADER_AFTER ? ["A leader is elected.", "This takes a moment. Writes wait for it."]
+    !members.length ? ["This node is not a member yet.", "It is joining, or waiting to be added. Check its log for the cause."]
+    : !leader && Date.now() - ledAt < NO_LEADER_AFTER ? ["Electing a leader.", "This takes a moment. Writes wait for it."]
     : !leader ? ["The majority is lost.", `Nothing can be written until ${Math.floor(voters.length / 2) + 1} of ${voters.length} nodes `
-      + "run. Start the missing ones again, with their folders. What this node has can be read with ?consistency=eventual."]
+      + "are running. Restart the missing nodes with their data directories. To read this node's data, use ?consistency=eventual."]
     : missing.length ? [`${missing.join(" and ")} ${missing.length > 1 ? "are" : "is"} missing.`,
-      `The others go on, and ${leader} leads. Start what is missing again with its file, or remove it from the cluster.`]
+      `The cluster is available, and ${leader} is the leader. Restart missing nodes, or remove them from the cluster.`]
     : ["All is well.", `${leader} leads ${members.length} ${members.length > 1 ? "nodes" : "node"} in term ${term}.`];
   if ($("answer").textContent !== answer) $("answer").textContent = answer;
   $("answer").className = !leader && answer.startsWith("The majority") || missing.length ? "alarm" : "";
@@ -33,7 +33,7 @@ function tell() {
 
 const events = new EventSource("/events");
 events.onmessage = event => { known = JSON.parse(event.data); $("live").textContent = "live"; tell(); };
-events.onerror = () => { $("live").textContent = "connection lost, trying again"; };
+events.onerror = () => { $("live").textContent = "connection lost, reconnecting"; };
 setInterval(tell, 1000);
 
 const { node_id: node, protected: needsToken } = await (await fetch("/cluster/status")).json();
@@ -98,7 +98,7 @@ async function change(method, key, body) {
 function askForToken(wrong) {
   return new Promise(told => {
     const dialog = $("ask"), field = dialog.querySelector("input");
-    $("why").textContent = wrong ? "That was not the token of this service" : "Writes need the token of this service";
+    $("why").textContent = wrong ? "Wrong token. Enter the token for this service" : "To write, enter the token for this service";
     field.value = "";
     dialog.onclose = () => told(dialog.returnValue === "ok" ? field.value : undefined);
     dialog.returnValue = "cancel";

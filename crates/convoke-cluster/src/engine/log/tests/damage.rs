@@ -67,7 +67,7 @@ async fn a_segment_under_the_name_of_another_is_noticed() {
     let folder = of_segments().await;
     let all = segments(folder.path());
     fs::copy(&all[0], &all[1]).unwrap();
-    assert!(refused(&folder).contains("its first record is not whole"));
+    assert!(refused(&folder).contains("its first record is incomplete"));
 }
 
 #[tokio::test]

@@ -21,7 +21,7 @@ async fn a_full_disk_stops_the_log_says_so_and_acknowledges_nothing_more() {
     };
     assert_eq!(error.kind(), io::ErrorKind::StorageFull, "{error}");
     let said = error.to_string();
-    assert!(said.contains(folder.path().to_str().unwrap()) && said.contains("make room"), "{said}");
+    assert!(said.contains(folder.path().to_str().unwrap()) && said.contains("free disk space"), "{said}");
 
     // Everything afterwards is the same error, also when there is room again.
     std::fs::remove_file(folder.path().join("2.log-draft")).unwrap();
@@ -43,5 +43,5 @@ async fn an_entry_that_is_too_large_for_the_log_is_an_error_that_says_so() {
     let folder = tempfile::tempdir().unwrap();
     let mut log = open_small(folder.path());
     let error = append(&mut log, entries(1, 0..1, 17 * 1024 * 1024)).await.expect_err("it is too large");
-    assert!(error.to_string().contains("bytes are more than the 16777216"), "{error}");
+    assert!(error.to_string().contains("bytes, and the limit is 16777216"), "{error}");
 }

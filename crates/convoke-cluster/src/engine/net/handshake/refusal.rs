@@ -10,15 +10,15 @@ use crate::engine::net::frame::FrameError;
 /// Why a listener does not talk to a caller. Sent to it, so that both logs say the same.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub(crate) enum HandshakeRefusal {
-    #[error("the listener speaks version {ours} of the protocol, the caller another one")]
+    #[error("the listener uses protocol version {ours}, and the caller uses a different one")]
     Protocol { ours: u16 },
-    #[error("the listener belongs to a cluster of another name")]
+    #[error("the listener belongs to a cluster with a different name")]
     Cluster,
-    #[error("the caller looks for another node than the listener, which is {}", name(*.ours))]
+    #[error("the caller expected a different node; the listener is {}", name(*.ours))]
     Target { ours: Option<NodeId> },
-    #[error("the caller has the listener's own number: two nodes share it, or a node called itself")]
+    #[error("the caller has the listener's ID: two nodes share the ID, or a node connected to itself")]
     Itself,
-    #[error("a member needs a number for this, and to say whom it calls")]
+    #[error("this request needs a member ID and a target node")]
     Nameless,
     #[error("the caller did not prove that it has the cluster's secret")]
     Secret,
@@ -27,7 +27,7 @@ pub(crate) enum HandshakeRefusal {
 }
 
 fn name(id: Option<NodeId>) -> String {
-    id.map_or_else(|| "still without a number".to_owned(), |id| format!("node {id}"))
+    id.map_or_else(|| "a node without an ID".to_owned(), |id| format!("node {id}"))
 }
 
 /// The reason why a handshake failed.
@@ -37,13 +37,13 @@ pub(crate) enum HandshakeError {
     Refused(HandshakeRefusal),
     #[error("not a member of a cluster: its first bytes are {0:?}")]
     Stranger(String),
-    #[error("the caller speaks version {0} of the protocol, ours is {PROTOCOL}")]
+    #[error("the caller uses protocol version {0}, but this node uses {PROTOCOL}")]
     Protocol(u16),
     #[error("the listener did not prove that it has the cluster's secret")]
     Unproven,
     #[error("the other side belongs to another cluster of the same name, {0}")]
     Foreign(Uuid),
-    #[error("one of the two has no place in a cluster yet")]
+    #[error("one of the two nodes is not a member of a cluster yet")]
     NoPlace,
     #[error(transparent)]
     Frame(#[from] FrameError),

@@ -68,7 +68,7 @@ fn take(
     let Some(queue) = session.entries.as_ref().filter(|_| session.answers.is_some()) else { return Ok(()) };
     match queue.try_send(entries) {
         Err(mpsc::error::TrySendError::Full(_)) => {
-            Err(io::Error::other(format!("more than {APPENDS_IN_FLIGHT_MAX} appends without an answer")))
+            Err(io::Error::other(format!("more than {APPENDS_IN_FLIGHT_MAX} appends are in flight")))
         }
         // Closed: the session ended with an answer that is on its way.
         Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => Ok(()),

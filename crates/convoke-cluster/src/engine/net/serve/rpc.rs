@@ -46,7 +46,7 @@ pub(super) async fn serve(mut conversation: MemberConversation, hello: &HelloFra
         tasks.spawn(async move {
             let _permit = permit;
             if let Err(error) = question.answer().await {
-                tracing::debug!(%error, "a question was not answered");
+                tracing::debug!(%error, "failed to reply to a request");
             }
         });
     }

@@ -79,7 +79,8 @@ impl IncomingSnapshot {
         let end = offset.saturating_add(data.len() as u64);
         if offset != self.stored || end > self.begin.bytes {
             let SnapshotBegin { bytes, .. } = self.begin;
-            let why = format!("bytes {offset} to {end} of {bytes} came where {} should", self.stored);
+            let why =
+                format!("received bytes {offset} to {end} of {bytes}, but expected offset {}", self.stored);
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
         self.to.write(data).await?;
@@ -94,7 +95,10 @@ impl IncomingSnapshot {
         let bytes: u64 = frame.read().map_err(|error| error.to_string())?;
         if bytes != self.begin.bytes || bytes != self.stored {
             let announced = self.begin.bytes;
-            return Err(format!("{} of {announced} bytes came, {bytes} were meant", self.stored));
+            return Err(format!(
+                "received {} of {announced} bytes, but the sender reported {bytes}",
+                self.stored
+            ));
         }
         self.to.install(self.begin.vote, self.begin.meta).await
     }

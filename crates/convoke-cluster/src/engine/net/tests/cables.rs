@@ -250,7 +250,7 @@ async fn members_talk_over_http_that_is_upgraded() {
 async fn an_http_server_that_does_not_upgrade_is_named() {
     for (answer, expected) in [
         (&b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n"[..], "404 Not Found"),
-        (&[b'x'; 8192], "has no end"),
+        (&[b'x'; 8192], "response is incomplete"),
         (b"", "end of file"),
     ] {
         let socket = TcpListener::bind("127.0.0.1:0").await.expect("a port");

@@ -71,7 +71,7 @@ async fn a_snapshot_that_is_cut_leaves_nothing_and_the_next_try_is_whole() {
     let (snapshot, _) = parcel(BYTES);
     let sending = send(&pair, snapshot);
     tokio::pin!(sending);
-    assert!(timeout(Duration::from_secs(1), &mut sending).await.is_err(), "under way");
+    assert!(timeout(Duration::from_secs(1), &mut sending).await.is_err(), "already in flight");
     assert_eq!(pair.fake.arriving.load(Ordering::SeqCst), 1);
     pair.listening.abort();
     let cut = sending.await;

@@ -54,7 +54,7 @@ impl RaftNode {
     /// address, and is not heard any more.
     pub(super) async fn let_join(&self, member: Member, deadline: Instant) -> Result<NodeId, MemberResponse> {
         if member.disk.is_none() {
-            return Err(failed(&Error::refused("a node that joins names its disk")));
+            return Err(failed(&Error::refused("a joining node must send its disk ID")));
         }
         let members = self.members_now(deadline).await?;
         if let Some((id, _)) = members.membership.nodes().find(|(_, known)| known.disk == member.disk) {
@@ -69,15 +69,16 @@ impl RaftNode {
                 return Ok(id);
             }
             if id == self.id || self.hears(id) {
-                let text =
-                    format!("{known} is a member and still answers, so {member} cannot take its place");
+                let text = format!("{known} is a member and still responds, so {member} cannot replace it");
                 return Err(failed(&Error::unavailable(text)));
             }
             if members.is_learner(id) {
                 // It goes first, and the node asks again.
                 let gone = ChangeMembers::RemoveNodes(BTreeSet::from([id]));
                 self.change_members(&members, gone, deadline).await?;
-                return Err(failed(&Error::unavailable(format!("{known} was removed, to be added anew"))));
+                return Err(failed(&Error::unavailable(format!(
+                    "{known} was removed so that it can rejoin"
+                ))));
             }
             replaces = Some(id);
         }
@@ -114,7 +115,7 @@ impl RaftNode {
         // Looked at again under the lock: it may be gone meanwhile, and a vote that is not there can stop the cluster.
         let Some((id, Promotion { replaces })) = self.candidate() else { return Ok(()) };
         if let Some(known) = replaces.filter(|old| self.hears(*old)).and_then(|old| members.member(old)) {
-            let text = format!("{known} answers again, so nobody takes its place");
+            let text = format!("{known} is responding again, so it will not be replaced");
             return Err(failed(&Error::unavailable(text)));
         }
         let mut voters: BTreeSet<NodeId> = members.membership.voter_ids().collect();
@@ -162,7 +163,7 @@ impl RaftNode {
             let place = ClusterPlace { cluster_id: self.cluster_id, id };
             let told = MemberRequest::TakePlace { name: member.name.clone(), place, leader: leader.clone() };
             let answer = self.reach.ask(None, &member.raft, told, Instant::now() + TELL_WITHIN).await;
-            tracing::debug!(%member, ?answer, "a node that was added was told its place");
+            tracing::debug!(%member, ?answer, "sent an added node its member ID");
         };
         join_all(waiting.into_iter().map(tell)).await;
     }

@@ -21,9 +21,7 @@ impl RaftNode {
             self.at_leader_once(|| MemberRequest::Change(MembershipChange::Transfer { to }), deadline).await;
         match asked {
             Ok(MemberResponse::Changed(id)) => Ok(id),
-            Ok(other) => {
-                Err(Error::unavailable(format!("the leader's answer fits no question of ours: {other:?}")))
-            }
+            Ok(other) => Err(Error::unavailable(format!("unexpected reply from the leader: {other:?}"))),
             // The answer may come after the new leader, and then it is not waited for.
             Err(error) => match self.leading().id(self.id) {
                 Some(id) if Some(id) != before.id(self.id) && to.is_none_or(|to| to == id) => Ok(id),
@@ -48,10 +46,10 @@ impl RaftNode {
         self.gate.close(term);
         if !self.told_that_it_is_over(term, deadline).await || !self.gate.empty(deadline).await {
             self.gate.reopen(term);
-            let text = "what runs for the leader on this node did not end in time: it goes on leading";
+            let text = "leader-only work on this node did not stop in time; the node remains the leader";
             return Err(failed(&Error::refused(text)));
         }
-        tracing::info!(to, term, "handing leadership over");
+        tracing::info!(to, term, "transferring leadership");
         if self.raft.trigger().transfer_leader(to).await.is_err() {
             return Err(failed(&Error::stopped()));
         }
@@ -85,12 +83,12 @@ impl RaftNode {
     async fn successor(&self, to: Option<NodeId>, deadline: Instant) -> Result<NodeId, MemberResponse> {
         let voters = self.as_it_is().membership.voter_ids().filter(|id| *id != self.id).collect::<Vec<_>>();
         match to {
-            Some(to) if !voters.contains(&to) => {
-                Err(failed(&Error::refused(format!("node {to} does not vote, so it cannot lead"))))
-            }
+            Some(to) if !voters.contains(&to) => Err(failed(&Error::refused(format!(
+                "node {to} is not a voter, so it cannot become the leader"
+            )))),
             Some(to) => self.caught_up(to, LAG_MAX, deadline).await.map(|()| to),
             None => self.best_of(&voters).ok_or_else(|| {
-                failed(&Error::refused("no other voter has been heard lately, so nobody can take over"))
+                failed(&Error::refused("cannot transfer leadership: no other voter has responded recently"))
             }),
         }
     }
