@@ -209,7 +209,10 @@ impl App {
     pub fn state<T: Provide>(mut self, value: T) -> Self {
         let at = Location::caller();
         if let Some(first) = self.state.insert(value, at) {
-            self.problems.push(format!("two `{}` in the state:\n    {first}\n    {at}", type_name::<T>()));
+            self.problems.push(format!(
+                "the state has two values of type `{}`; remove one:\n    {first}\n    {at}",
+                type_name::<T>()
+            ));
         }
         self
     }
@@ -278,7 +281,7 @@ impl App {
         for name in headers {
             let name = name.as_ref().to_ascii_lowercase();
             if let Err(problem) = Headers::default().insert(&name, "") {
-                self.problems.push(format!("the header `{name}` cannot be carried: {problem}"));
+                self.problems.push(format!("invalid header `{name}`: {problem}"));
             }
             self.carried.push(name);
         }

@@ -109,17 +109,17 @@ impl Config {
                 problems.push(format!("configuration: {text}"));
             }
         };
-        check(is_name(&self.namespace), "`namespace` has letters, digits, `-` and `_` only, 1 to 64 of them");
-        check(self.concurrency >= 1, "`concurrency` is at least 1");
-        check(self.in_flight_max >= 1, "`in_flight_max` is at least 1");
-        check(self.attempts_max >= 1, "`attempts_max` is at least 1");
-        check(self.lease >= Duration::from_millis(100), "`lease` is at least 100 ms");
-        check(self.outbox_max >= 1, "`outbox_max` is at least 1");
-        check(self.outbox_sweep >= Duration::from_millis(10), "`outbox_sweep` is at least 10 ms");
-        check(!self.request_timeout.is_zero(), "`request_timeout` is more than zero");
-        check(!self.attempt_timeout.is_zero(), "`attempt_timeout` is more than zero");
-        check(!self.forward_timeout.is_zero(), "`forward_timeout` is more than zero");
-        check(!self.handler_timeout.is_zero(), "`handler_timeout` is more than zero");
+        check(is_name(&self.namespace), "`namespace` must be 1 to 64 letters, digits, `-` and `_`");
+        check(self.concurrency >= 1, "`concurrency` must be at least 1");
+        check(self.in_flight_max >= 1, "`in_flight_max` must be at least 1");
+        check(self.attempts_max >= 1, "`attempts_max` must be at least 1");
+        check(self.lease >= Duration::from_millis(100), "`lease` must be at least 100 ms");
+        check(self.outbox_max >= 1, "`outbox_max` must be at least 1");
+        check(self.outbox_sweep >= Duration::from_millis(10), "`outbox_sweep` must be at least 10 ms");
+        check(!self.request_timeout.is_zero(), "`request_timeout` must be greater than zero");
+        check(!self.attempt_timeout.is_zero(), "`attempt_timeout` must be greater than zero");
+        check(!self.forward_timeout.is_zero(), "`forward_timeout` must be greater than zero");
+        check(!self.handler_timeout.is_zero(), "`handler_timeout` must be greater than zero");
         problems
     }
 }

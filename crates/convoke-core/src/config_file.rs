@@ -13,7 +13,7 @@
 //! };
 //! assert_eq!(read("password = 'hunter2'")?.password, "hunter2");
 //! assert!(read("password = hunter2").unwrap_err().starts_with("line 1: the value of `password` cannot be read"));
-//! assert_eq!(read("password = 'a'\npassword = 'b'").unwrap_err(), "line 2: this key or table is there twice");
+//! assert_eq!(read("password = 'a'\npassword = 'b'").unwrap_err(), "line 2: duplicate key or table");
 //! assert_eq!(read("password = 17").unwrap_err(), "`password`: expected a string");
 //! # Ok::<(), String>(())
 //! ```
@@ -34,7 +34,7 @@ pub fn toml(text: &str) -> Result<Dict, String> {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
         let line = before.matches('\n').count() + 1;
         if error.message().starts_with("duplicate key") {
-            return format!("line {line}: this key or table is there twice");
+            return format!("line {line}: duplicate key or table");
         }
         unread(text, line, '=')
     })
@@ -68,7 +68,7 @@ fn problem(error: &Error) -> String {
     let path = error.path.join(".");
     match &error.kind {
         Kind::UnknownField(_, known) => {
-            format!("there is no key `{path}` (known here: {})", known.join(", "))
+            format!("unknown key `{path}` (expected one of: {})", known.join(", "))
         }
         kind if path.is_empty() => without_value(kind),
         kind => format!("`{path}`: {}", without_value(kind)),
@@ -80,7 +80,9 @@ fn without_value(kind: &Kind) -> String {
         Kind::InvalidType(_, expected) | Kind::InvalidValue(_, expected) => format!("expected {expected}"),
         Kind::UnknownVariant(_, known) => format!("expected one of {}", known.join(", ")),
         Kind::ISizeOutOfRange(_) | Kind::USizeOutOfRange(_) => "the number is out of range".to_owned(),
-        Kind::Unsupported(_) | Kind::UnsupportedKey(..) => "nothing of this kind can stand here".to_owned(),
+        Kind::Unsupported(_) | Kind::UnsupportedKey(..) => {
+            "this type of value is not supported here".to_owned()
+        }
         kind => kind.to_string(),
     }
 }

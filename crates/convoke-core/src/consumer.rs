@@ -196,7 +196,7 @@ impl ConsumerHandlers {
 
     async fn settle_unreadable(&self, arrived: &ArrivedMessage, failed: DeliveryError) -> Settled {
         let name = &*arrived.incoming.name;
-        arrived.log(&self.node.identity.node, "", || error!(error = %failed, "a message could not be read"));
+        arrived.log(&self.node.identity.node, "", || error!(error = %failed, "failed to decode a message"));
         if self.subscription != Subscription::Jobs {
             let handlers = self.handlers.get(name).into_iter().flatten();
             let handlers = handlers.map(|server| &server.endpoint.info.title);

@@ -229,11 +229,11 @@ impl Context {
     /// slot. See [`commit_tag`](Self::commit_tag).
     pub fn commit_with<W: Any + Send + Sync>(&self, writes: W) -> Result<(), StoreError> {
         if self.at.endpoint.info.options.view {
-            return Err(StoreError::refused("a view writes nothing: it is replayed at every start"));
+            return Err(StoreError::refused("a view may not write: it is replayed at every start"));
         }
         let Some(relay) = &self.at.node.relay else {
             return Err(StoreError::refused(
-                "the stores of this node take no such writes: give the app the stores that they are for, with `.stores(..)`",
+                "this node's stores do not support these writes: pass the matching stores to `.stores(..)`",
             ));
         };
         let writes = Writes::new(writes);

@@ -116,10 +116,12 @@ impl Envelope {
     pub fn check_key(key: &str) -> Result<(), &'static str> {
         match key.len() {
             0 => Err("an idempotency key must not be empty"),
-            1 if key == "-" => Err("an idempotency key must not be a lone `-`: on the wire that is none"),
-            n if n > Self::KEY_BYTES_MAX => Err("an idempotency key has at most 255 characters"),
+            1 if key == "-" => {
+                Err("an idempotency key must not be a lone `-`, which means no key on the wire")
+            }
+            n if n > Self::KEY_BYTES_MAX => Err("an idempotency key must have at most 255 characters"),
             _ if !key.bytes().all(|b| b.is_ascii_graphic()) => {
-                Err("an idempotency key has visible ASCII characters only, without spaces")
+                Err("an idempotency key must have only visible ASCII characters, without spaces")
             }
             _ => Ok(()),
         }
@@ -173,13 +175,13 @@ impl Envelope {
         let unsampled = match parts.next() {
             None => false,
             Some("0") => true,
-            Some(_) => return Err(EnvelopeError("something else than `0` behind the key")),
+            Some(_) => return Err(EnvelopeError("the part after the key is not `0`")),
         };
         if parts.next().is_some() {
             return Err(EnvelopeError("more than nine parts"));
         }
         if idempotency_key.is_some_and(|key| Self::check_key(key).is_err()) {
-            return Err(EnvelopeError("an idempotency key out of bounds"));
+            return Err(EnvelopeError("an invalid idempotency key"));
         }
         Ok(Self {
             correlation,
@@ -251,10 +253,10 @@ impl Headers {
     pub fn insert(&mut self, name: &str, value: &str) -> Result<(), &'static str> {
         let token = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
         if name.is_empty() || !name.bytes().all(token) {
-            return Err("a header's name has letters, digits, `-`, `_` and `.` only");
+            return Err("a header name may contain only letters, digits, `-`, `_` and `.`");
         }
         if value.chars().any(char::is_control) {
-            return Err("a header's value has no control characters");
+            return Err("a header value must not contain control characters");
         }
         let (name, value) = (name.to_ascii_lowercase(), value.trim());
         let others = || self.0.iter().filter(|(known, _)| **known != *name);

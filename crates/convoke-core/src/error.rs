@@ -44,7 +44,7 @@ pub enum SendError<E> {
     Overloaded,
     /// The node is still rebuilding its views, and does not serve queries from incomplete data. The handler
     /// did not run.
-    #[error("not ready: the node still replays its views")]
+    #[error("not ready: the node is still replaying its views")]
     NotReady,
     /// Only the leader handles this message, and this node is not the leader. The handler did not run.
     #[error("not the leader{}", .leader.as_ref().map(|l| format!(", ask {l}")).unwrap_or_default())]
@@ -56,10 +56,10 @@ pub enum SendError<E> {
     #[error("unavailable: {0}")]
     Unavailable(String),
     /// The connection was lost before the reply arrived. The handler may have run.
-    #[error("connection lost while waiting for the answer")]
+    #[error("connection lost while waiting for the reply")]
     Disconnected,
     /// No reply arrived before the deadline. The handler may have run.
-    #[error("no answer in time")]
+    #[error("no reply in time")]
     TimedOut,
     /// The handler ran and failed.
     #[error("the handler failed: {0}")]
@@ -157,7 +157,7 @@ pub enum DeliveryError {
     #[error("overloaded")]
     Overloaded,
     /// This node is still rebuilding its views, and does not serve queries from incomplete data.
-    #[error("not ready: the node still replays its views")]
+    #[error("not ready: the node is still replaying its views")]
     NotReady,
     /// This node is not the leader.
     #[error("not the leader")]
@@ -169,10 +169,10 @@ pub enum DeliveryError {
     #[error("unavailable: {0}")]
     Unavailable(String),
     /// The connection was lost before the reply arrived.
-    #[error("connection lost while waiting for the answer")]
+    #[error("connection lost while waiting for the reply")]
     Disconnected,
     /// The deadline passed.
-    #[error("no answer in time")]
+    #[error("no reply in time")]
     TimedOut,
     /// The handler, or a behaviour, failed.
     #[error("the handler failed: {0}")]

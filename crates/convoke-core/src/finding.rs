@@ -15,7 +15,7 @@ use serde::Serialize;
 /// assert_eq!(finding.severity, Severity::Warning);
 /// assert_eq!(
 ///     finding.to_string(),
-///     "redis: maxmemory-policy is allkeys-lru, expected is noeviction: claims may be evicted and commands run twice"
+///     "redis: maxmemory-policy is allkeys-lru, expected noeviction: claims may be evicted and commands run twice"
 /// );
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -121,7 +121,7 @@ impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.about, self.found)?;
         if !self.expected.is_empty() {
-            write!(f, ", expected is {}", self.expected)?;
+            write!(f, ", expected {}", self.expected)?;
         }
         if !self.remedy.is_empty() {
             write!(f, ": {}", self.remedy)?;

@@ -131,7 +131,7 @@ impl NodeLeadership {
             let _ = self.runs.subscribe().wait_for(|runs| *runs == 0).await; // the sender lives in self
         };
         if timeout_at(now + deadline.saturating_duration_since(now) / FINISH_SHARE, ended).await.is_err() {
-            warn!("leadership is given away while something still runs for the leader: it is cut off");
+            warn!("giving up leadership while leader-only work is still running; cancelling that work");
         }
         let _ = timeout_at(deadline, self.coordinator.resign(deadline)).await;
     }

@@ -171,7 +171,9 @@ impl Mediator {
     pub async fn handle_forwarded(&self, request: &[u8]) -> Bytes {
         match self.node.forwarded.get() {
             Some(forwarded) => forwarded.handle(request).await,
-            None => frame::answer(Response::Failed(DeliveryError::Unavailable("the node starts".to_owned()))),
+            None => {
+                frame::answer(Response::Failed(DeliveryError::Unavailable("the node is starting".to_owned())))
+            }
         }
     }
 

@@ -187,7 +187,7 @@ pub mod accepts {
 
     /// Ticks alone take `every` and `cron`.
     #[diagnostic::on_unimplemented(
-        message = "a handler that runs by a schedule takes a `Tick`, and `{Self}` is none",
+        message = "a scheduled handler takes a `Tick`, not `{Self}`",
         label = "write `async fn ..(tick: Tick, ..) -> Handled`, or remove the schedule"
     )]
     pub trait Schedule {}
@@ -196,7 +196,7 @@ pub mod accepts {
 
     /// All but ticks do without a schedule.
     #[diagnostic::on_unimplemented(
-        message = "nothing says when this handler runs",
+        message = "this handler has no schedule",
         label = "add a schedule: `#[handler(every = \"1d\", at = \"00:10\")]`"
     )]
     pub trait NoSchedule {}

@@ -99,13 +99,13 @@ impl HandlerMetrics {
         let by = |of: &[KeyValue], key: &'static str, value: &'static str| {
             [of, &[KeyValue::new(key, value)]].concat()
         };
-        let handled = seconds("convoke.handled", "how long handlers take");
+        let handled = seconds("convoke.handled", "handler duration");
         let delivered = seconds(
             "convoke.delivered",
             "from when the stream stored an event, or a job was due, until its handler succeeded",
         );
-        let refused = counter("convoke.refused", "requests that were turned away before they ran");
-        let repeats = counter("convoke.repeats", "messages that had been handled before");
+        let refused = counter("convoke.refused", "requests rejected before their handler ran");
+        let repeats = counter("convoke.repeats", "duplicate messages that were already handled");
         counter(DEAD_LETTERS, DEAD_LETTERS_ABOUT).add(0, &both);
         Some(Self {
             handled: ["ok", "rejected", "failed", "waiting"]
@@ -114,9 +114,9 @@ impl HandlerMetrics {
             refused: ["overloaded", "unavailable", "stale"]
                 .map(|reason| from_zero(&refused, &by(&message, "reason", reason))),
             repeats: ["reply", "skipped"].map(|kind| from_zero(&repeats, &by(&message, "kind", kind))),
-            retries: from_zero(&counter("convoke.retries", "runs that failed and are tried again"), &both),
+            retries: from_zero(&counter("convoke.retries", "failed attempts that are retried"), &both),
             leases_lost: from_zero(
-                &counter("convoke.leases_lost", "runs that another node took over"),
+                &counter("convoke.leases_lost", "attempts that another node took over"),
                 &[node, handler],
             ),
         })
@@ -141,7 +141,7 @@ impl HandlerMetrics {
 }
 
 const DEAD_LETTERS: &str = "convoke.dead_letters";
-const DEAD_LETTERS_ABOUT: &str = "messages that a handler gave up";
+const DEAD_LETTERS_ABOUT: &str = "messages that were dead-lettered";
 
 /// Counts a message that was given up. `handler` is empty when none could read it.
 pub(crate) fn count_dead_letter(node: &str, message: &str, handler: &str) {
@@ -173,7 +173,7 @@ impl CallMetrics {
         if let Some(bound) = histograms.read().unwrap_or_else(PoisonError::into_inner).get(&key) {
             return bound.record(time.as_secs_f64());
         }
-        let sent = seconds("convoke.sent", "how long calls from a node take");
+        let sent = seconds("convoke.sent", "duration of calls made by a node");
         let attributes = [
             KeyValue::new("node", node.to_owned()),
             KeyValue::new("message", message),

@@ -95,7 +95,7 @@ impl NodeInner {
 
     pub(crate) fn views_begin_at(&self, oldest: SystemTime) {
         let oldest = Timestamp::try_from(oldest).unwrap_or_default().strftime("%FT%TZ").to_string();
-        warn!(oldest, "the views lack older events: their stream has dropped its beginning");
+        warn!(oldest, "the views are missing older events, which the stream no longer retains");
         let _ = self.views_begin.set(oldest); // a later look cannot bring them back
     }
 
@@ -113,7 +113,7 @@ impl NodeInner {
     /// Removes the steps of a handler whose outcome is recorded. When the store is away, they stay until they expire.
     pub(crate) async fn forget_steps(&self, steps: EndedSteps) {
         if let Err(error) = self.stores.inbox.remove(&steps.scope).await {
-            debug!(%error, scope = steps.scope, "the steps of a handler were not removed");
+            debug!(%error, scope = steps.scope, "failed to delete the stored steps of a handler");
         }
     }
 

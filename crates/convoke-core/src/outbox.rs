@@ -116,17 +116,23 @@ impl OutboxRelay {
         if waiting < self.waiting_max {
             return Ok(());
         }
-        Err(DeliveryError::Unavailable(format!("outbox: {waiting} messages wait for the broker")))
+        Err(DeliveryError::Unavailable(format!("outbox: {waiting} messages are waiting for the broker")))
     }
 
     /// The problem that somebody should look at.
     pub(crate) fn problem(&self) -> Option<String> {
         let lag = self.lag();
         if lag.waiting >= self.waiting_max {
-            return Some(format!("{} messages wait for the broker, and no more are taken", lag.waiting));
+            return Some(format!(
+                "{} messages are waiting for the broker, and new ones are rejected",
+                lag.waiting
+            ));
         }
         (lag.set_aside > 0).then(|| {
-            format!("{} messages were put aside, because the broker will never take them", lag.set_aside)
+            format!(
+                "{} messages were quarantined, because the broker rejects them permanently",
+                lag.set_aside
+            )
         })
     }
 
@@ -136,8 +142,7 @@ impl OutboxRelay {
         let rows_max = self.outbox.rows_max.max(commit.rows.len() as u64);
         let outbox = RelaySettings { rows_max, ..self.outbox.clone() };
         let committed = timeout(COMMIT_TIMEOUT, self.store.commit_by_key(&outbox, commit)).await;
-        let committed =
-            committed.unwrap_or_else(|_| Err(StoreError::unavailable("the commit took too long")))?;
+        let committed = committed.unwrap_or_else(|_| Err(StoreError::unavailable("the commit timed out")))?;
         if let SplitCommit::Stored(slots) = &committed
             && !commit.rows.is_empty()
         {
@@ -217,7 +222,7 @@ impl NodeShared {
             Err(CommitError::Unavailable(error)) if staging.writes.is_empty() => {
                 // If it is recorded after all, the relay publishes it under the same ids.
                 if let Some(requests) = self.outage_lines.past_outbox.count() {
-                    warn!(requests, %error, "the outbox is away: what a handler staged is published without it");
+                    warn!(requests, %error, "the outbox is unavailable; publishing staged messages directly");
                 }
                 Ok(false)
             }
@@ -225,7 +230,7 @@ impl NodeShared {
                 if let CommitError::Refused(error) | CommitError::Unavailable(error) = &error
                     && let Some(requests) = self.outage_lines.unstored.count()
                 {
-                    warn!(requests, %error, "what a handler staged could not be stored");
+                    warn!(requests, %error, "failed to store staged messages");
                 }
                 Err(error.into())
             }

@@ -49,7 +49,7 @@ impl Envelope {
         let is_ours =
             name.get(..OWN_HEADERS.len()).is_some_and(|start| start.eq_ignore_ascii_case(OWN_HEADERS));
         let added = match is_ours {
-            true => Err("names that begin with `convoke-` are Convoke's own"),
+            true => Err("names that begin with `convoke-` are reserved"),
             false => self.headers.insert(name, value),
         };
         added.map_err(|problem| Invalid::field(format!("header {name}"), problem))

@@ -31,9 +31,9 @@ use crate::{Never, Rejection, Violation};
 /// ```
 #[doc(alias = "problem details")]
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` does not say how it looks over HTTP",
-    label = "this refusal has no HTTP status",
-    note = "write `impl convoke::Problem for {Self} {{}}`: it is answered 422 then, or what its `status` says"
+    message = "`{Self}` cannot be turned into an HTTP error response",
+    label = "this rejection has no HTTP status",
+    note = "write `impl convoke::Problem for {Self} {{}}`: the HTTP status is 422 unless you override `status`"
 )]
 pub trait Problem: Display {
     /// The HTTP status. Default: 422.

@@ -68,7 +68,7 @@ impl FromStr for Profile {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|profile| profile.word() == text);
-        found.ok_or_else(|| format!("there is no profile {text:?}: it is `fast`, `ha` or `strict`"))
+        found.ok_or_else(|| format!("unknown profile {text:?}: use `fast`, `ha` or `strict`"))
     }
 }
 

@@ -14,7 +14,7 @@ pub(crate) struct StagedMessages {
 
 impl StagedMessages {
     pub(crate) fn refuse(&mut self, name: &str, invalid: &Invalid) {
-        self.problem.get_or_insert_with(|| format!("it staged `{name}`: {invalid}"));
+        self.problem.get_or_insert_with(|| format!("cannot stage `{name}`: {invalid}"));
     }
 
     pub(crate) fn is_empty(&self) -> bool {

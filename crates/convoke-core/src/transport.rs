@@ -94,7 +94,7 @@ pub trait Transport: Any + Send + Sync {
     ) -> BoxFuture<'a, Result<Response, TransportError>> {
         let _ = (message, deadline);
         let text =
-            format!("this transport does not reach the node `{node}` by its id: give the app a forwarder");
+            format!("this transport cannot reach the node `{node}` by its id: give the app a forwarder");
         Box::pin(std::future::ready(Err(TransportError::new(TransportErrorKind::Refused, text))))
     }
     /// Serves all requests that [`request_node`](Self::request_node) sends to this node, until the node
@@ -454,7 +454,7 @@ impl fmt::Display for TransportError {
             TransportErrorKind::NoHandler => "no handler",
             TransportErrorKind::Unavailable => "broker unavailable",
             TransportErrorKind::Disconnected => "connection lost while waiting",
-            TransportErrorKind::TimedOut => "no answer in time",
+            TransportErrorKind::TimedOut => "no reply in time",
             TransportErrorKind::TooLarge => "message too large",
             TransportErrorKind::Refused => "refused",
             TransportErrorKind::NoRoom => "no room",

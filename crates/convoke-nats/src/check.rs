@@ -52,7 +52,7 @@ pub async fn check(config: &Config, stores: &StoresConfig) -> Result<Vec<Finding
         findings.extend(denied);
         return Ok(findings); // what follows asks by the same subjects
     }
-    findings.push(Finding::fine("permissions", "the NATS user may do what each node does"));
+    findings.push(Finding::fine("permissions", "the NATS user has the permissions that every node needs"));
     let account = match inbox.api::<AccountInfo>("INFO", &Value::Null).await {
         Ok(account) => account,
         Err(error) if is_off(&error) => {
@@ -75,7 +75,7 @@ pub async fn check(config: &Config, stores: &StoresConfig) -> Result<Vec<Finding
                 missing.push(declaration);
             }
             Some(Err(error)) => of_streams.push(stream::silent(name, &error.to_string())),
-            None => of_streams.push(stream::silent(name, "no answer in time")),
+            None => of_streams.push(stream::silent(name, "no reply in time")),
         }
     }
     findings.extend(account::examine(&account, &missing, config));
@@ -139,7 +139,7 @@ pub(crate) fn off() -> Finding {
 }
 
 fn unanswered(error: &ApiError) -> Error {
-    Error::unavailable(format!("JetStream does not answer ({error}): look at the NATS server's log"))
+    Error::unavailable(format!("JetStream is not responding ({error}): check the NATS server's log"))
 }
 
 /// A connection that is there, or why there is none.
@@ -173,7 +173,7 @@ fn unreachable(config: &Config, trouble: Option<ConnectTrouble>, wait: Duration)
             ))
         }
         _ => Error::unavailable(format!(
-            "NATS at {servers} does not answer within {} s: look at its log, or correct the address",
+            "NATS at {servers} did not respond within {} s: check its log, or correct the address",
             wait.as_secs()
         )),
     }

@@ -212,7 +212,7 @@ impl NamespaceClient {
 fn unconfirmed(error: TransportError) -> Error {
     match error.kind() {
         TransportErrorKind::TimedOut | TransportErrorKind::Disconnected => {
-            Error::unavailable(format!("the event may be stored, or not: {error}"))
+            Error::unavailable(format!("the event may or may not be stored: {error}"))
         }
         TransportErrorKind::Unavailable => Error::unavailable(format!("the event was not stored: {error}")),
         TransportErrorKind::TooLarge => Error::config(error),

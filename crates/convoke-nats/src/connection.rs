@@ -65,7 +65,7 @@ impl ServerConnection {
             std::future::ready(())
         });
         let client = options.connect(servers).await.map_err(|err| {
-            Error::config(format!("the connection to NATS at {} cannot be set up: {err}", config.servers()))
+            Error::config(format!("failed to set up the connection to NATS at {}: {err}", config.servers()))
         })?;
         let jetstream = jetstream::ContextBuilder::new().timeout(API_TIMEOUT).build(client.clone());
         let link = Arc::new(Self { client, jetstream, servers: config.servers(), state, troubles });

@@ -121,7 +121,7 @@ impl EventConsumer {
                         session::SessionEnd::Left => return,
                         session::SessionEnd::Lost(why) => why,
                         session::SessionEnd::HandedBack | session::SessionEnd::Lacks(_) => {
-                            "an event was handed back".into()
+                            "an event was nacked".into()
                         }
                     };
                     tracing::debug!(consumer = self.name, %why, "the consumer is attached again");
@@ -136,7 +136,7 @@ impl EventConsumer {
                     return;
                 }
                 Err(error) => {
-                    tracing::debug!(consumer = self.name, %error, "the consumer could not be attached");
+                    tracing::debug!(consumer = self.name, %error, "failed to attach the consumer");
                     self.server.health.consumer_waits(&self.label(), error.to_string());
                 }
             }

@@ -76,7 +76,7 @@ impl DeadLetters {
     pub(crate) fn new(namespace: &str, server: ServerAccess) -> Result<Self, Error> {
         if !subjects::is_word(namespace) {
             return Err(Error::config(format!(
-                "the namespace {namespace:?} has 1 to 64 letters, digits, `-` and `_` only"
+                "the namespace {namespace:?} is invalid: use 1 to 64 letters, digits, `-` and `_`"
             )));
         }
         Ok(Self::of(NodeSubjects::of_namespace(namespace)?, server))
@@ -120,7 +120,7 @@ impl DeadLetters {
 
     fn subject(&self, filter: &DeadLetterFilter) -> Result<String, TransportError> {
         let bad = |what: &str, text: &str| {
-            TransportError::new(TransportErrorKind::Refused, format!("{text:?} cannot be a {what}"))
+            TransportError::new(TransportErrorKind::Refused, format!("{text:?} is not a valid {what}"))
         };
         let service = match &filter.service {
             Some(service) if subjects::is_word(service) => service,
@@ -167,7 +167,7 @@ impl DeadLetters {
                 }
                 Some(status) => {
                     let text = answer.description.as_deref().unwrap_or_default();
-                    let text = format!("{} answered {}: {text}", self.stream, status.as_u16());
+                    let text = format!("{} returned {}: {text}", self.stream, status.as_u16());
                     return Err(TransportError::new(TransportErrorKind::Refused, text));
                 }
             }

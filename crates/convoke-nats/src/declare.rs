@@ -212,14 +212,14 @@ pub(crate) async fn declare(inbox: &RequestInbox, wanted: &Value) -> Result<Decl
         return Ok(DeclaredStream { made, stream });
     }
     Err(Error::refused(format!(
-        "the stream {name} differs from what this node declares: {}. Correct the configuration, or change the \
-         stream with `nats stream edit {name}`; nodes never do",
+        "the stream {name} differs from what this node declares: {}. Correct the configuration, or change the stream \
+         with `nats stream edit {name}`; nodes never change it",
         differences.join("; ")
     )))
 }
 
 fn failed(name: &str, error: &ApiError) -> Error {
-    let text = format!("the stream {name} cannot be declared: {error}");
+    let text = format!("failed to create the stream {name}: {error}");
     if error.err_code() == api::NOT_CLUSTERED {
         return Error::refused(format!(
             "{text}: connect to a cluster of servers, or choose the profile `fast`"

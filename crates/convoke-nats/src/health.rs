@@ -120,7 +120,8 @@ impl TransportVitals {
             _ => self.was_up.store(true, Ordering::Relaxed),
         }
         if self.unanswered.load(Ordering::Relaxed) {
-            let why = "NATS does not confirm what is published: it may be choosing a leader, or too few servers are there";
+            let why = "NATS is not acknowledging published messages: it may be electing a leader, or too few servers \
+                are up";
             return TransportHealth::Degraded(why.to_owned());
         }
         TransportHealth::Up
@@ -141,7 +142,7 @@ impl TransportVitals {
     fn idle_consumer(&self) -> Option<String> {
         let consumers = self.consumers();
         let (name, why) = consumers.first_key_value()?;
-        Some(format!("the consumer {name} does not run: {why}"))
+        Some(format!("the consumer {name} is not running: {why}"))
     }
 }
 
@@ -153,15 +154,15 @@ pub(crate) fn unreachable(link: &ServerConnection) -> String {
         Some(ConnectTrouble::Other(why)) => {
             let why = why.strip_prefix("nats: ").unwrap_or(why);
             format!(
-                "NATS cannot be reached at {servers} ({why}): start it or correct the address; connecting goes on"
+                "NATS cannot be reached at {servers} ({why}): start it or correct the address; still trying to connect"
             )
         }
         None => format!(
-            "NATS cannot be reached at {servers}: start it or correct the address; connecting goes on"
+            "NATS cannot be reached at {servers}: start it or correct the address; still trying to connect"
         ),
     }
 }
 
 pub(crate) fn refused_credentials(servers: &str) -> String {
-    format!("NATS at {servers} refused the credentials: correct the user, token, key or credentials file")
+    format!("NATS at {servers} rejected the credentials: correct the user, token, key or credentials file")
 }

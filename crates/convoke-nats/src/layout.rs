@@ -190,7 +190,7 @@ fn streams(config: &Config, names: &NodeSubjects) -> Vec<StreamLayout> {
 
 pub(crate) fn no_name(name: &str) -> Error {
     Error::config(format!(
-        "{name:?} is no wire name: use words of letters, digits, `-` and `_` with dots between them"
+        "{name:?} is not a valid wire name: use words of letters, digits, `-` and `_` with dots between them"
     ))
 }
 

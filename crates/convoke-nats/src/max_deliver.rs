@@ -68,7 +68,7 @@ impl MaxDeliverWatch {
     async fn settle(&self, incoming: &Incoming) -> Result<(), ApiError> {
         let Ok((_, bytes)) = incoming.payload.encoded(Codec::default()) else { return Ok(()) };
         let Ok(advisory) = serde_json::from_slice::<MaxDeliverAdvisory>(&bytes) else {
-            tracing::error!(subject = &*incoming.name, "an advisory that cannot be read was dropped");
+            tracing::error!(subject = &*incoming.name, "dropped an advisory that could not be decoded");
             return Ok(());
         };
         self.give_up(&advisory).await
@@ -87,7 +87,7 @@ impl MaxDeliverWatch {
             consumer = advisory.consumer,
             sequence = advisory.stream_seq,
             deliveries = advisory.deliveries,
-            "a message that no node settled becomes a dead letter"
+            "dead-lettering a message that no node acknowledged"
         );
         let service = self.service_of_command(advisory).await?;
         let subject = self.names.dead_of(service.as_deref().unwrap_or(owner.service), &letter.message.name);
@@ -216,8 +216,8 @@ impl MaxDeliverAdvisory {
         match reason {
             Some(reason) => format!("it was terminated after {deliveries} deliveries: {reason}"),
             None => format!(
-                "it was delivered {deliveries} times and never settled: each node that took it ended, hung or \
-                 handed it back"
+                "it was delivered {deliveries} times and never acknowledged: each node that took it crashed, hung or \
+                 nacked it"
             ),
         }
     }
@@ -249,7 +249,7 @@ impl Consume for MaxDeliverWatch {
             match watch.settle(&incoming).await {
                 Ok(()) => Settled::Done,
                 Err(error) => {
-                    tracing::warn!(%error, "a letter of what the server gave up could not be written yet");
+                    tracing::warn!(%error, "failed to dead-letter a message after max deliveries; retrying");
                     Settled::HandBack
                 }
             }

@@ -48,7 +48,7 @@ pub(crate) fn register_metrics(server: &ServerAccess, names: &NodeSubjects) -> O
         "consumer",
         &node,
     );
-    gauge(&meter, "convoke.dead_letters", "dead letters that are kept", &dead, "message", &node);
+    gauge(&meter, "convoke.dead_letters", "stored dead letters", &dead, "message", &node);
     Some(OwnedTask::spawn(ask(server.clone(), names.clone(), waiting, dead)))
 }
 
@@ -61,7 +61,7 @@ fn incidents(meter: &Meter, server: &ServerAccess, node: &KeyValue) {
         }
     };
     let counter = meter.u64_observable_counter("convoke.nats.incidents");
-    counter.with_description("what went wrong with NATS and was borne").with_callback(observe).build();
+    counter.with_description("NATS problems that the node tolerated").with_callback(observe).build();
 }
 
 fn gauge(

@@ -78,8 +78,8 @@ impl NodePresence {
             Some(record) if record.content == self.instance.as_bytes() => Ok(()),
             // records are written over the one that was read: another one than ours is newer
             Some(_) => Err(Error::refused(format!(
-                "another node took over the id {:?} in the namespace {:?} while this one did not answer: this one \
-                 stops. When both should run, give one of them another id",
+                "another node took over the id {:?} in the namespace {:?} while this one was unresponsive, so this one \
+                 is stopping. To run both, give one of them another id",
                 self.names.node, self.names.namespace
             ))),
             None => self.take().await,
@@ -102,7 +102,7 @@ impl NodePresence {
                 return Ok(());
             }
         }
-        Err(Error::unavailable(format!("several nodes start under the id {:?}", self.names.node)))
+        Err(Error::unavailable(format!("several nodes are starting with the id {:?}", self.names.node)))
     }
 
     async fn ping(&self) -> Result<(), Error> {
@@ -115,7 +115,7 @@ impl NodePresence {
             Err(error) if error.kind() == TransportErrorKind::TimedOut => {
                 tracing::warn!(
                     node = self.names.node,
-                    "a node with this id is connected and does not answer; going on, and it will stop"
+                    "a node with this id is connected but unresponsive; taking over the id, which stops that node"
                 );
                 Ok(())
             }

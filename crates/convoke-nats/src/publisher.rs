@@ -107,7 +107,10 @@ impl StreamPublisher {
         deadline: Instant,
     ) -> Result<Receipt, TransportError> {
         let full = || {
-            TransportError::new(TransportErrorKind::Unavailable, "too many messages are not confirmed yet")
+            TransportError::new(
+                TransportErrorKind::Unavailable,
+                "too many messages are waiting for acknowledgement",
+            )
         };
         let _permit = match self.window.try_acquire() {
             Ok(permit) => permit, // mostly, and without a timer
@@ -212,7 +215,8 @@ impl StreamPublisher {
             self.link.troubles().tell(
                 IncidentKind::NoRoom,
                 format!(
-                    "there was no room for {subject}: {} ({}). Handle or remove what is there, or raise the limit",
+                    "there was no room for {subject}: {} ({}). Handle or remove the stored messages, or raise the \
+                     limit",
                     answer.description, answer.err_code
                 ),
             );

@@ -129,7 +129,7 @@ async fn outcome(
         return Err(if waiting.give_up() {
             TransportErrorKind::TimedOut.into()
         } else {
-            TransportError::new(TransportErrorKind::Unavailable, "the connection takes no more") // not sent
+            TransportError::new(TransportErrorKind::Unavailable, "the connection's send buffer is full") // not sent
         });
     };
     waiting.answered();

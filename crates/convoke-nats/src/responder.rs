@@ -102,13 +102,10 @@ impl RequestResponder {
     /// The handlers are stuck: others get the requests until one of ours is done. `None` when the node leaves.
     async fn step_aside(&self, subscriber: Subscriber, reading: &mut ResponderState) -> Option<Subscriber> {
         let name = &*self.name;
-        tracing::warn!(
-            name,
-            "the handlers are stuck: this node leaves the queue group until one of them is done"
-        );
+        tracing::warn!(name, "the handlers are stuck; leaving the queue group until one of them finishes");
         self.server.link.troubles().tell(
             IncidentKind::Stuck,
-            format!("the handlers of {name} were stuck and got no requests for a while: look at what they wait for"),
+            format!("the handlers of {name} were stuck and got no requests for a while: check what is blocking them"),
         );
         self.leave(subscriber, reading).await;
         let then = reading.finished();
@@ -120,7 +117,7 @@ impl RequestResponder {
             if reading.finished() > then
                 && let Ok(anew) = self.join().await
             {
-                tracing::info!(name, "the handlers go on: this node is in the queue group again");
+                tracing::info!(name, "the handlers recovered; rejoined the queue group");
                 return Some(anew);
             }
         }
@@ -163,7 +160,8 @@ impl RequestResponder {
         let received = Instant::now();
         if let Some(reply) = message.reply.as_ref().filter(|reply| !wire::is_inbox(reply)) {
             let sentence = format!(
-                "a request for {} was refused: its answer was to go to {reply}, which is no inbox. Use one that begins with _INBOX.",
+                "a request for {} was rejected: its reply subject {reply} is not an inbox. Use one that begins with \
+                 _INBOX.",
                 message.subject
             );
             self.server.link.troubles().tell(IncidentKind::ForeignReply, sentence);

@@ -47,12 +47,12 @@ impl StallDetector {
             beats.tick().await;
             let now = Instant::now();
             if let Some(stall) = self.beat(now) {
-                tracing::warn!(?stall, "this process stood still, or its runtime was blocked");
+                tracing::warn!(?stall, "this process was paused, or its runtime was blocked");
                 link.troubles().tell(
                     IncidentKind::Stall,
                     format!(
-                        "the process stood still for {stall:?}: look for handlers that block their thread, or for a \
-                         machine that is short of processors"
+                        "the process stalled for {stall:?}: look for handlers that block their thread, or for a \
+                         machine that is short of CPU"
                     ),
                 );
             }

@@ -89,7 +89,7 @@ impl NodeSubjects {
                 return Ok(text.to_owned());
             }
             Err(Error::config(format!(
-                "the {what} {text:?} cannot be used with NATS: it has 1 to 64 letters, digits, `-` and `_` only"
+                "the {what} {text:?} cannot be used with NATS: use 1 to 64 letters, digits, `-` and `_`"
             )))
         };
         // consumers are called `<service>__<node>` and so on
@@ -98,8 +98,8 @@ impl NodeSubjects {
                 return Ok(());
             }
             Err(Error::config(format!(
-                "the {what} {text:?} cannot be used with NATS: `__` stands between names there, and a service does \
-                 not end in `_`"
+                "the {what} {text:?} cannot be used with NATS: `__` is reserved as a separator, and a service name \
+                 must not end in `_`"
             )))
         };
         let (service, node) = (&identity.service, &identity.node);
@@ -305,7 +305,7 @@ impl NodeSubjects {
             Subscription::Node => Ok(format!("{}__{}", self.service, self.node)),
             Subscription::Group(group) if is_word(group) => Ok(format!("{}__group__{group}", self.service)),
             Subscription::Group(group) => Err(Error::config(format!(
-                "the group {group:?} cannot be used with NATS: it has 1 to 64 letters, digits, `-` and `_` only"
+                "the group {group:?} cannot be used with NATS: use 1 to 64 letters, digits, `-` and `_`"
             ))),
             Subscription::View => Ok(format!("{}__{}__view__{instance}", self.service, self.node)),
             Subscription::Jobs => Ok(format!("{}__jobs", self.service)),

@@ -117,9 +117,12 @@ impl TransportSupervisor {
             let name = wanted["name"].as_str().unwrap_or_default();
             match (declared.made, seen.declared) {
                 (true, true) => {
-                    tracing::error!(name, "the stream was gone and is declared anew: what it held is lost");
+                    tracing::error!(
+                        name,
+                        "the stream was missing and has been recreated; its messages are lost"
+                    );
                 }
-                (true, false) => tracing::info!(name, "the stream was declared"),
+                (true, false) => tracing::info!(name, "created the stream"),
                 (false, _) => {}
             }
             findings.extend(check::of_stream(&wanted, &declared.stream));
@@ -190,7 +193,7 @@ impl TransportSupervisor {
         Err(Error::unavailable(match error {
             ApiError::Answer(answer) => format!("JetStream is not ready: {}", answer.description),
             ApiError::Transport(error) => {
-                format!("JetStream does not answer ({error}): look at the NATS server's log")
+                format!("JetStream is not responding ({error}): check the NATS server's log")
             }
         }))
     }

@@ -313,8 +313,9 @@ fn encode(message: &Outgoing) -> Result<(Codec, bytes::Bytes), TransportError> {
 }
 
 fn no_name(name: &str) -> TransportError {
-    let text =
-        format!("{name:?} is no wire name: use words of letters, digits, `-` and `_` with dots between them");
+    let text = format!(
+        "{name:?} is not a valid wire name: use words of letters, digits, `-` and `_` with dots between them"
+    );
     TransportError::new(TransportErrorKind::Refused, text)
 }
 

@@ -174,7 +174,7 @@ fn codec_of(content_type: Option<&str>) -> Result<Codec, String> {
     match content_type {
         None => Ok(Codec::default()),
         Some(text) => Codec::from_content_type(text)
-            .ok_or_else(|| format!("the content type {:?} is not understood", shown(text))),
+            .ok_or_else(|| format!("the content type {:?} is not supported", shown(text))),
     }
 }
 

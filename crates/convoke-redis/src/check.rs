@@ -65,7 +65,7 @@ async fn of_servers(link: &WatchedConnection) -> Result<Vec<Finding>, Error> {
     let (mut findings, mut away, mut answered) = (Vec::new(), None, false);
     for client in link.endpoint.clients() {
         let (client, name) =
-            client.map_err(|error| Error::invalid(format!("redis: the TLS files are of no use: {error}")))?;
+            client.map_err(|error| Error::invalid(format!("redis: invalid TLS files: {error}")))?;
         let about = if link.endpoint.cluster { format!("redis {name}") } else { "redis".to_owned() };
         match ask(&client, link, &about).await {
             Ok(found) => {
@@ -77,7 +77,7 @@ async fn of_servers(link: &WatchedConnection) -> Result<Vec<Finding>, Error> {
                 if error.kind() != crate::ErrorKind::Unavailable {
                     return Err(error);
                 }
-                findings.push(Finding::warning(about, "the server does not answer").remedy("start it"));
+                findings.push(Finding::warning(about, "the server is not responding").remedy("start it"));
                 away = Some(error);
             }
         }
@@ -86,7 +86,7 @@ async fn of_servers(link: &WatchedConnection) -> Result<Vec<Finding>, Error> {
         findings.extend(link.endpoint.cluster.then(cluster_order_warning));
         Ok(findings)
     } else {
-        Err(away.unwrap_or_else(|| Error::invalid("redis: there is no URL")))
+        Err(away.unwrap_or_else(|| Error::invalid("redis: no URL is set")))
     }
 }
 
@@ -101,8 +101,7 @@ async fn ask(client: &Client, link: &WatchedConnection, about: &str) -> Result<V
     let info: String = match redis::cmd("INFO").query_async(&mut connection).await {
         Ok(info) => info,
         Err(error) if error.code() == Some("NOPERM") => {
-            let found =
-                "INFO is not allowed to this user, so version, eviction and persistence were not checked";
+            let found = "this user may not run INFO, so version, eviction and persistence were not checked";
             return Ok(vec![Finding::warning(about, found).remedy("allow `+info`")]);
         }
         Err(error) => return Err(error),
@@ -123,12 +122,12 @@ async fn ask(client: &Client, link: &WatchedConnection, about: &str) -> Result<V
 
 fn explain(error: RedisError, server: &str) -> Error {
     if verdict(&error) == AnswerVerdict::Unauthorized {
-        return Error::unauthorized(format!("redis: {server} refuses the user or the password in the URL"))
+        return Error::unauthorized(format!("redis: {server} rejected the user or the password in the URL"))
             .because(error);
     }
     if let Some(tls) = tls_error(&error) {
         let text =
-            format!("redis: no TLS with {server}: {tls}; check rediss://, tls_ca, tls_cert and tls_key");
+            format!("redis: TLS with {server} failed: {tls}; check rediss://, tls_ca, tls_cert and tls_key");
         return Error::unauthorized(text).because(error);
     }
     if error.kind() == ErrorKind::RESP3NotSupported {
@@ -137,7 +136,7 @@ fn explain(error: RedisError, server: &str) -> Error {
         ))
         .because(error);
     }
-    Error::unavailable(format!("redis: {server} does not answer: {error}")).because(error)
+    Error::unavailable(format!("redis: {server} is not responding: {error}")).because(error)
 }
 
 fn tls_error(error: &RedisError) -> Option<&rustls::Error> {
@@ -158,12 +157,12 @@ async fn layout(
         .await
         .map_err(|error| Error::unavailable(format!("redis: {error}")).because(error))?;
     let found: Option<String> = redis::FromRedisValue::from_redis_value(found).map_err(|error| {
-        Error::unsupported(format!("redis: {} holds something else: {error}", keys.layout()))
+        Error::unsupported(format!("redis: {} holds an unexpected value: {error}", keys.layout()))
     })?;
     let ours = keys.layout_value();
     Ok(found.filter(|found| *found != ours).map(|found| {
-        Finding::error("redis", format!("{} says `{found}`", keys.layout()))
-            .expected(format!("`{ours}`, as these settings say"))
-            .remedy("use equal settings, or another key_prefix")
+        Finding::error("redis", format!("{} is `{found}`", keys.layout()))
+            .expected(format!("`{ours}`, from these settings"))
+            .remedy("use the same settings on all nodes, or another key_prefix")
     }))
 }

@@ -187,7 +187,7 @@ impl Stores {
     ) -> Result<ScriptCall<'a>, StoreError> {
         if outcome.answer.len() > StoredOutcome::BYTES_MAX {
             let (len, max) = (outcome.answer.len(), StoredOutcome::BYTES_MAX);
-            return Err(StoreError::refused(format!("an answer of {len} bytes is larger than {max}")));
+            return Err(StoreError::refused(format!("a reply of {len} bytes is larger than {max}")));
         }
         let state = if outcome.rejected { "rejected" } else { "replied" };
         let call = call.text(HolderText(holder)).text(state);

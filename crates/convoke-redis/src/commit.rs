@@ -36,7 +36,7 @@ const BYTES_MAX: usize = 4 * 1024 * 1024;
 /// `cx.commit_tag()`, as in `format!("orders:{tag}:order:{}", cx.id())`.
 #[doc(alias = "transaction")]
 #[derive(Clone, Default)]
-#[must_use = "it is written by `cx.commit_with`"]
+#[must_use = "nothing is written until it is passed to `cx.commit_with`"]
 pub struct Commit {
     conditions: Vec<CommitPart>,
     writes: Vec<CommitPart>,
@@ -156,12 +156,12 @@ impl Commit {
         let parts = || commits.iter().flat_map(|commit| commit.parts());
         if parts().count() > PARTS_MAX {
             return Err(StoreError::refused(format!(
-                "a handler commits at most {PARTS_MAX} conditions and writes"
+                "a handler may commit at most {PARTS_MAX} conditions and writes"
             )));
         }
         if parts().map(CommitPart::bytes).sum::<usize>() > BYTES_MAX {
             return Err(StoreError::refused(format!(
-                "the writes of a handler have at most {BYTES_MAX} bytes"
+                "the writes of a handler may have at most {BYTES_MAX} bytes"
             )));
         }
         commits.iter().try_for_each(|commit| commit.check())
@@ -172,7 +172,7 @@ impl Commit {
             return Err(StoreError::refused(format!("{} of {:?} writes nothing", empty.what, empty.key)));
         }
         if self.writes.iter().any(|part| part.what == "ZADD" && part.values[0] == b"NaN") {
-            return Err(StoreError::refused("a score of a sorted set is a number, and NaN is none"));
+            return Err(StoreError::refused("the score of a sorted set must not be NaN"));
         }
         if self.parts().next().is_none() {
             return Err(StoreError::refused("these writes name no key"));
@@ -185,12 +185,13 @@ impl Commit {
         let mut slot = None;
         for CommitPart { key, .. } in self.parts() {
             let found = Slot::of(key).filter(|slot| slot.number() < slots).ok_or_else(|| {
-                let why = "carries no tag of the stores: in a Redis Cluster, put what `cx.commit_tag()` tells into it";
+                let why =
+                    "has no hash tag of the stores: in a Redis Cluster, include `cx.commit_tag()` in it";
                 StoreError::refused(format!("the key {key:?} {why}"))
             })?;
             if *slot.get_or_insert(found) != found {
                 return Err(StoreError::refused(format!(
-                    "the key {key:?} carries another tag than the one before"
+                    "the key {key:?} has a different hash tag than the previous key"
                 )));
             }
         }
@@ -255,9 +256,9 @@ mod tests {
     #[test]
     fn all_keys_carry_one_tag_of_ours() {
         check(Commit::new().if_absent("a:{p07}").set("b:{p07}:c", "x"), Ok(7));
-        check(Commit::new().set("a:{p07}", "x").delete("b:{p08}"), Err("another tag"));
-        check(Commit::new().set("a", "x"), Err("carries no tag"));
-        check(Commit::new().set("a:{p64}", "x"), Err("carries no tag"));
+        check(Commit::new().set("a:{p07}", "x").delete("b:{p08}"), Err("a different hash tag"));
+        check(Commit::new().set("a", "x"), Err("has no hash tag"));
+        check(Commit::new().set("a:{p64}", "x"), Err("has no hash tag"));
         check(Commit::new(), Err("no key"));
     }
 

@@ -54,7 +54,8 @@ impl OutboxStore for Stores {
         if slot != wanted && !matches!(routing, RoutingKey::Text(_)) {
             let (found, wanted) = (slot.tag(), wanted.tag());
             return Err(StoreError::refused(format!(
-                "these writes lie at {found} and the outcome at {wanted}: put what `cx.commit_tag()` tells into the keys"
+                "these writes have the hash tag {found}, but the outcome has {wanted}: include `cx.commit_tag()` in \
+                 the keys"
             )));
         }
         Ok(())
@@ -197,14 +198,14 @@ impl Stores {
         for write in writes.iter().filter(|_| self.inner.cluster) {
             let found = write.slot(self.inner.keys.slots())?;
             if *slot.get_or_insert(found) != found {
-                return Err(StoreError::refused("the writes of one handler carry several tags"));
+                return Err(StoreError::refused("the writes of one handler have several hash tags"));
             }
         }
         let wanted = self.slot_of_route(routing);
         match (slot, routing) {
             (Some(slot), RoutingKey::Text(_)) => Ok(slot),
             (Some(slot), _) if slot != wanted => {
-                Err(StoreError::refused("the writes lie elsewhere than the outcome"))
+                Err(StoreError::refused("the writes and the outcome have different hash tags"))
             }
             _ => Ok(wanted),
         }
@@ -221,7 +222,7 @@ impl Stores {
 
 fn commit_in(writes: &Writes) -> Result<&Commit, StoreError> {
     writes.get().ok_or_else(|| {
-        StoreError::refused("the Redis stores take a `convoke_redis::Commit` and no other writes")
+        StoreError::refused("the Redis stores only support writes in a `convoke_redis::Commit`")
     })
 }
 
@@ -251,7 +252,7 @@ fn committed(mut reply: ReplyParts, slots: RowsBySlot) -> Result<SplitCommit, St
         "conflict" => Err(StoreError::conflict()),
         "refused" => {
             let (command, key): (String, String) = (reply.next()?, reply.next()?);
-            Err(StoreError::refused(format!("{key:?} holds something that {command} cannot change")))
+            Err(StoreError::refused(format!("{key:?} holds a value that {command} cannot change")))
         }
         "denied" => {
             let (command, key): (String, String) = (reply.next()?, reply.next()?);

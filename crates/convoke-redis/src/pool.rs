@@ -65,7 +65,7 @@ impl WatchedConnection {
         let endpoint = RedisEndpoint::new(config)?;
         let wire = endpoint
             .wire(&waiters)
-            .map_err(|error| Error::invalid(format!("redis: this cannot be connected to: {error}")))?;
+            .map_err(|error| Error::invalid(format!("redis: invalid connection settings: {error}")))?;
         let watchdog = SilenceWatchdog::new(config.watchdog_timeouts, config.connect_timeout, Instant::now());
         Ok(Self {
             endpoint,
@@ -113,7 +113,7 @@ impl WatchedConnection {
             if !passes || Instant::now() + pause >= deadline {
                 return Err(store_error(error));
             }
-            debug!(%error, "redis did not do it, will repeat");
+            debug!(%error, "Redis did not execute the command; retrying");
             sleep(pause).await;
         }
     }
@@ -150,22 +150,22 @@ impl WatchedConnection {
         let subscribe =
             line.listening.get_or_try_init(async || match line.wire.subscribe(&self.channel).await {
                 Err(error) if verdict(&error) == AnswerVerdict::Lasting => {
-                    warn!(%error, "redis refuses the subscription, waiting callers will poll");
+                    warn!(%error, "Redis rejected the subscription; waiting callers will poll");
                     Ok(())
                 }
                 subscribed => subscribed,
             });
         match timeout_at(deadline, subscribe).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => debug!(%error, "no wake-ups from redis for now"),
-            Err(_) => debug!("no wake-ups from redis for now"),
+            Ok(Err(error)) => debug!(%error, "Redis notifications are unavailable for now"),
+            Err(_) => debug!("Redis notifications are unavailable for now"),
         }
     }
 
     /// Tells that Redis is away, once until it is back.
     fn is_away(&self, error: &dyn Display) {
         if !self.away.swap(true, Ordering::Relaxed) {
-            warn!(%error, "Redis is away: what needs it waits, or is refused");
+            warn!(%error, "Redis is unavailable; work that needs it is delayed or rejected");
         }
     }
 
@@ -180,14 +180,14 @@ impl WatchedConnection {
     /// An attempt that began at `began` was given up unanswered.
     fn unanswered(&self, line: &Arc<ConnectionLine>, began: Instant) {
         if line.watchdog().unanswered(began, Instant::now()) {
-            self.is_away(&format_args!("{} attempts had no answer", self.watchdog_timeouts));
+            self.is_away(&format_args!("{} attempts got no reply", self.watchdog_timeouts));
             self.replace(line);
         }
     }
 
     fn replace_stale(&self, line: &Arc<ConnectionLine>) {
         if line.watchdog().is_old(Instant::now()) {
-            warn!("this connection to redis is of no use any more, connecting anew");
+            warn!("the connection to Redis is unusable; reconnecting");
             self.replace(line);
         }
     }
@@ -200,7 +200,7 @@ impl WatchedConnection {
                 Ok(wire) => {
                     *current = Arc::new(ConnectionLine::new(wire, line.watchdog().reborn(Instant::now())))
                 }
-                Err(error) => warn!(%error, "no new connection to redis could be set up"),
+                Err(error) => warn!(%error, "failed to reconnect to Redis"),
             }
         }
     }

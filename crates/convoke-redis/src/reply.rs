@@ -28,5 +28,5 @@ impl ReplyParts {
 }
 
 pub(crate) fn unexpected(what: impl Into<String>) -> StoreError {
-    StoreError::refused(format!("an answer of Redis is none of ours: {}", what.into()))
+    StoreError::refused(format!("unexpected reply from Redis: {}", what.into()))
 }

@@ -93,7 +93,7 @@ impl Stores {
         let stores = Self { inner: Arc::new(inner) };
         match stores.vet().await {
             Err(error) if error.kind() == ErrorKind::Unavailable => {
-                warn!(%error, "redis cannot be reached, will keep trying");
+                warn!(%error, "failed to reach Redis; retrying");
                 Ok(stores)
             }
             vetted => vetted.map(|()| stores),

@@ -33,16 +33,18 @@ pub(crate) async fn examine<D: SqlDatabase>(pool: &Pool<D>) -> Result<Vec<Findin
         call.has_answered = true;
         Ok(findings)
     });
-    asked.await.map_err(|error| Error::of("the database could not be checked", error))
+    asked.await.map_err(|error| Error::of("failed to check the database", error))
 }
 
 fn judge_tables(about: &str, version: Option<i64>) -> Finding {
     match version {
-        Some(SCHEMA_VERSION) => Finding::fine(about, format!("Convoke's tables of version {SCHEMA_VERSION}")),
+        Some(SCHEMA_VERSION) => {
+            Finding::fine(about, format!("Convoke's tables have version {SCHEMA_VERSION}"))
+        }
         Some(version) => Finding::error(about, format!("Convoke's tables have version {version}"))
             .expected(SCHEMA_VERSION.to_string())
             .remedy("update the tables or the program"),
-        None => Finding::error(about, "the database has no tables of Convoke").remedy(format!(
+        None => Finding::error(about, "Convoke's tables are missing from the database").remedy(format!(
             "call `Stores::migrate`, or apply what `convoke sql schema --database {about}` prints"
         )),
     }

@@ -240,7 +240,7 @@ pub(crate) async fn complete<D: SqlDatabase>(
 pub(crate) fn check_size(outcome: &StoredOutcome) -> Result<(), StoreError> {
     let (bytes, max) = (outcome.answer.len(), StoredOutcome::BYTES_MAX);
     if bytes > max {
-        return Err(StoreError::refused(format!("an answer of {bytes} bytes is larger than {max}")));
+        return Err(StoreError::refused(format!("a reply of {bytes} bytes is larger than {max}")));
     }
     Ok(())
 }

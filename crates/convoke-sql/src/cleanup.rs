@@ -49,7 +49,7 @@ pub(crate) async fn remove_expired<D: SqlDatabase>(stores: Weak<SqlStoresInner<D
                     Ok(removed) if removed.len() >= REMOVED_AT_ONCE => {}
                     Ok(_) => break,
                     Err(error) => {
-                        debug!(%error, "expired rows stay for now");
+                        debug!(%error, "failed to delete expired rows");
                         break;
                     }
                 }

@@ -71,7 +71,7 @@ async fn store_batches<D: SqlDatabase>(pool: Pool<D>, mut queue: mpsc::Receiver<
                     let _ = caller.send(stored.contains(&index)); // the caller may have given up
                 }
             }
-            Err(error) => debug!(%error, "a batch of outcomes failed: each is stored by itself"),
+            Err(error) => debug!(%error, "failed to store a batch of outcomes; storing them one by one"),
         }
     }
 }

@@ -48,7 +48,7 @@ impl<D: SqlDatabase> Stores<D> {
     /// # Errors
     /// Returns an error if the database is unreachable or denies permission to create tables.
     pub async fn migrate(pool: &Pool<D>) -> Result<(), Error> {
-        let failed = |error| Error::of("the tables of Convoke could not be made", error);
+        let failed = |error| Error::of("failed to create Convoke's tables", error);
         let mut connection = pool.acquire().await.map_err(failed)?;
         // Making them again would lock them for a moment, and wait for each transaction that has written to them.
         match stored_version::<D>(&mut connection).await.map_err(failed)? {
@@ -80,7 +80,7 @@ impl<D: SqlDatabase> Stores<D> {
         };
         match stores.vet().await {
             Err(error) if error.kind() == ErrorKind::Unavailable => {
-                warn!(%error, "the database cannot be reached, will keep trying");
+                warn!(%error, "failed to reach the database; retrying");
             }
             vetted => vetted?,
         }
@@ -215,7 +215,7 @@ pub(crate) async fn within<D: SqlDatabase, T>(
     answer: impl Future<Output = Result<T, sqlx::Error>>,
 ) -> Result<T, sqlx::Error> {
     timeout(D::ANSWER_TIMEOUT, answer).await.unwrap_or_else(|_| {
-        Err(sqlx::Error::Io(io::Error::new(io::ErrorKind::TimedOut, "the database does not answer")))
+        Err(sqlx::Error::Io(io::Error::new(io::ErrorKind::TimedOut, "the database is not responding")))
     })
 }
 

@@ -70,13 +70,14 @@ impl<D: SqlDatabase> HandlerTransaction<D> {
         for one in writes {
             let Some(transaction) = one.get::<Arc<Self>>() else {
                 return Err(StoreError::refused(format!(
-                    "the stores on {} take the transaction of a `convoke_sql::Tx`, and no other writes",
+                    "the stores on {} only support writes in a `convoke_sql::Tx`",
                     D::LABEL
                 )));
             };
             if !Arc::ptr_eq(&transaction.stores.inner, &stores.inner) {
                 return Err(StoreError::refused(
-                    "this `convoke_sql::Tx` is of other stores than the node's: give the same ones to `.stores(..)` and `.state(..)`",
+                    "this `convoke_sql::Tx` belongs to different stores than the node's: pass the same ones to \
+                     `.stores(..)` and `.state(..)`",
                 ));
             }
             if matches!(*transaction.stage.lock(), TransactionStage::RolledBack) {

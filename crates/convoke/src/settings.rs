@@ -286,7 +286,7 @@ mod tests {
     #[test]
     fn what_cannot_be_used_is_named() {
         for (file, variables, expected) in [
-            ("nats.urlz = 1", &[][..], "there is no key `nats.urlz`"),
+            ("nats.urlz = 1", &[][..], "unknown key `nats.urlz`"),
             ("", &[("CONVOKE_REDIS_CA", "ca.pem")], "set REDIS_URL as well"),
             ("", &[("CONVOKE_NATS_USER", "me")], "CONVOKE_NATS_PASSWORD"),
             ("", &[("CONVOKE_DASHBOARD_TOKEN", "two words")], "without spaces"),

@@ -191,7 +191,7 @@ async fn after_a_timeout_it_may_have_run() {
     let runs = Runs::default();
     let app = TestApp::start(app(&runs)).await;
     let error = app.send(act("sleep")).timeout(Duration::from_secs(1)).await.unwrap_err();
-    check(error, "no answer in time", Executed::Unknown);
+    check(error, "no reply in time", Executed::Unknown);
     assert_eq!(runs.count(), 1);
 }
 

@@ -102,7 +102,7 @@ async fn an_event_that_a_view_cannot_read_stands_in_its_health_and_can_be_found_
     node.ready(Duration::from_secs(5)).await.expect("it goes on");
     assert_eq!(said_of(&node, "count").await.as_ref(), Some(&said), "the view still lacks it");
     let lines = lines.0.lock().expect("no test panics here");
-    let line = lines.iter().find(|line| line.contains("could not be read")).expect("a line");
+    let line = lines.iter().find(|line| line.contains("failed to decode a message")).expect("a line");
     assert!([&*id, name, "node=\"n1\""].iter().all(|part| line.contains(part)), "{line}");
 }
 
@@ -114,7 +114,7 @@ async fn a_handler_that_fails_stands_in_the_nodes_health_until_it_works_again() 
     node.mediator().publish(Sold { seats: 1 }).await.expect("it is stored");
     eventually("the health tells", || async { said_of(&node, "print").await.is_some() }).await;
     let said = said_of(&node, "print").await.expect("it still fails");
-    assert!(said.ends_with("is run again: no paper"), "{said}");
+    assert!(said.ends_with("is being retried: no paper"), "{said}");
     paper.0.store(true, Ordering::SeqCst);
     eventually("it works again", || async { said_of(&node, "print").await.is_none() }).await;
 }

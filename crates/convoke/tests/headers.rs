@@ -164,7 +164,7 @@ async fn a_header_that_cannot_travel_fails_the_run() {
     let seen = Seen::default();
     let app = TestApp::start(app(&seen)).await;
     let error = app.send(Wrong).await.unwrap_err().to_string();
-    let named = "the handler failed: it staged `headers.published.v1`: invalid message: header no name: ";
+    let named = "the handler failed: cannot stage `headers.published.v1`: invalid message: header no name: ";
     assert!(error.starts_with(named), "{error}");
     assert_eq!(seen.sorted(), Vec::<String>::new());
 }
@@ -172,5 +172,5 @@ async fn a_header_that_cannot_travel_fails_the_run() {
 #[test]
 fn a_name_that_is_no_header_cannot_be_carried() {
     let refused = App::new("headers").carry(["tenant id"]).build().unwrap_err();
-    assert!(refused.to_string().contains("the header `tenant id` cannot be carried"), "{refused}");
+    assert!(refused.to_string().contains("invalid header `tenant id`"), "{refused}");
 }

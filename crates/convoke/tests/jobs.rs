@@ -150,7 +150,7 @@ async fn a_job_runs_when_it_is_due_unless_it_is_taken_back() {
 async fn a_delay_that_no_clock_can_say_is_refused() {
     let app = TestApp::start(app("n1", &Journal::default())).await;
     let refused = app.enqueue(Ship(1)).after(Duration::MAX).await.unwrap_err();
-    assert!(refused.to_string().contains("later than a clock can say"), "{refused}");
+    assert!(refused.to_string().contains("is too long"), "{refused}");
     assert_eq!(app.bus().enqueued::<Ship>(), []);
 }
 
@@ -187,10 +187,10 @@ async fn the_letter_of_a_command_under_a_used_key_says_why_a_replay_cannot_help(
     let [letter] = &letters[..] else { panic!("one letter, and not {letters:?}") };
     let said = letter.errors.join(" ");
     assert!(
-        said.starts_with("the idempotency key was used with another payload: a replay ends here again"),
+        said.starts_with("the idempotency key was used with another payload, so a replay fails"),
         "{said}"
     );
-    assert!(said.ends_with("Enqueue the command under a new key, and drop this letter"), "{said}");
+    assert!(said.ends_with("Enqueue the command under a new key, and drop this dead letter"), "{said}");
     assert_eq!(journal.lines(), ["pays 5"]);
 }
 

@@ -187,7 +187,7 @@ async fn a_replay_for_a_handler_that_is_gone_is_kept_and_says_so() {
     world.lines();
     assert_eq!(replay_all(&one).await, 1);
     let dead = one.dead_letters();
-    assert_eq!(dead[0].errors, ["node `n1` has no handler `mails` for letters.placed.v1 any more"]);
+    assert_eq!(dead[0].errors, ["node `n1` no longer has a handler `mails` for letters.placed.v1"]);
     let one = one.restart(app("n1", &world)).await;
     assert_eq!(replay_all(&one).await, 1);
     assert_eq!(world.lines(), ["n1 mails 1"]);

@@ -128,7 +128,8 @@ async fn a_staged_event_that_breaks_its_own_rules_fails_the_run_and_reaches_nobo
     let mediator = node.mediator();
     let near = mediator.send(Book(0)).await.map_err(|error| (error.to_string(), error.executed()));
     let once = mediator.send(BookOnce(0)).await.map_err(|error| (error.to_string(), error.executed()));
-    let text = "the handler failed: it staged `near.booked.v1`: invalid message: seats: must be more than 0";
+    let text =
+        "the handler failed: cannot stage `near.booked.v1`: invalid message: seats: must be more than 0";
     assert_eq!(near, Err((text.to_owned(), Executed::Yes)));
     assert_eq!(once, Err((text.to_owned(), Executed::Yes)));
     mediator.send(Book(2)).await.unwrap();
@@ -155,15 +156,18 @@ async fn a_store_in_the_process_warns_before_it_is_full_and_refusals_share_a_lin
         mediator.send(BookOnce(1)).await.unwrap();
     }
     let health = node.health().await;
-    assert!(health.is_ready() && health.to_string().contains("10 of 10 claims are kept"), "{health}");
-    assert_eq!(warnings(), ["the in-process store is nearly full: then idempotent commands are refused"]);
+    assert!(health.is_ready() && health.to_string().contains("10 of 10 claims are in use"), "{health}");
+    assert_eq!(
+        warnings(),
+        ["the in-process store is nearly full; once full, it rejects idempotent commands"]
+    );
     for _ in 0..2 {
         for _ in 0..100 {
             mediator.send(BookOnce(1)).await.unwrap_err();
         }
         tokio::time::advance(Duration::from_secs(1)).await;
     }
-    let refused = "refused: the idempotency store is away; requests: ";
+    let refused = "command rejected: the idempotency store is unavailable; requests: ";
     assert_eq!(warnings(), [1, 100].map(|requests| format!("{refused}{requests}")));
 }
 
@@ -175,8 +179,8 @@ async fn a_node_that_handles_nothing_says_what_was_forgotten_unless_it_is_only_t
         let _node = app.node("n1").start().await.unwrap();
         assert_eq!(told.take(), expected);
     };
-    let forgotten = "the node handles nothing: add `.discover()` to the app, or `.discover_in(&[])` when it is \
-                     only to send";
+    let forgotten = "the node handles nothing: add `.discover()` to the app, or `.discover_in(&[])` if it only \
+                     sends messages";
     check(App::new("near"), &[forgotten]).await;
     let unlinked =
         "the node handles nothing: link the crate that has its handlers with `use the_crate as _;`";

@@ -304,7 +304,7 @@ async fn an_outbox_at_its_bound_refuses_new_work_and_takes_it_again_later() {
     assert!(matches!(refused, SendError::Unavailable(_)), "{refused}");
     assert_eq!((refused.executed(), desk.runs.load(Ordering::SeqCst)), (Executed::No, runs));
     let health = node.health().await;
-    assert!(health.to_string().contains("outbox: 5 messages wait"), "{health}");
+    assert!(health.to_string().contains("outbox: 5 messages are waiting"), "{health}");
     nats.restart().await.unwrap();
     eventually_within(SOON, "there is room", async || place_here(&node, 5).await.is_ok()).await;
     eventually_within(SOON, "all arrive", async || desk.seen().len() == 6).await;

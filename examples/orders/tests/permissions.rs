@@ -219,7 +219,7 @@ async fn a_client_cannot_have_an_answer_sent_where_the_service_may_write() {
     let mediator = running.node().mediator();
     let orders = mediator.query(ListOrders { limit: 100, after: None }).await.expect("a page");
     assert_eq!((orders.orders.len(), written().await), (1, before), "the first one was refused");
-    assert!(running.node().health().await.to_string().contains("is no inbox"));
+    assert!(running.node().health().await.to_string().contains("is not an inbox"));
     stop(running).await;
 }
 

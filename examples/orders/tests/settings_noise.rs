@@ -116,7 +116,7 @@ proptest! {
     fn a_key_nobody_knows_is_named_with_its_table(table in "(nats|redis|http)", key in "[a-z]{4,9}x") {
         let error = Settings::from_toml(&format!("[{table}]\n{key} = 1"), "orders.toml", []);
         let error = error.expect_err("there is none of this name");
-        let named = format!("there is no key `{table}.{key}`");
+        let named = format!("unknown key `{table}.{key}`");
         prop_assert!(error.contains(&named), "{}", error);
     }
 

@@ -30,7 +30,7 @@ impl<'a> Reader<'a> {
             Meta::Path(_) => {}
             Meta::List(list) => self.tokens(list.tokens.clone(), each),
             Meta::NameValue(meta) => {
-                self.errors.on(meta, format!("options stand in parentheses: {}", self.known));
+                self.errors.on(meta, format!("options go in parentheses: {}", self.known));
             }
         }
     }

@@ -28,7 +28,7 @@ impl<'a> Shape<'a> {
                 args.next();
                 match &*receiver.ty {
                     Type::Reference(reference) if reference.mutability.is_none() => {}
-                    _ => errors.on(receiver, "a handler takes `&self`: it runs many times, and at once"),
+                    _ => errors.on(receiver, "a handler takes `&self`, because it runs concurrently"),
                 }
             }
             _ => errors.on(
@@ -41,8 +41,8 @@ impl<'a> Shape<'a> {
             if let Arg::Extractor(ty) = arg {
                 errors.on(
                     ty,
-                    "a handler method takes its message and `cx: &Context`: \
-                        what else it needs is a field of the service",
+                    "a handler method takes only its message and `cx: &Context`: make other dependencies fields of the \
+                     service",
                 );
             }
         }
@@ -91,7 +91,7 @@ fn qualifiers(signature: &Signature, errors: &mut Errors) {
         errors.on(signature.fn_token, "a handler is an `async fn`");
     }
     if let Some(token) = &signature.unsafety {
-        errors.on(token, "a handler is called by the framework, which knows no conditions: remove `unsafe`");
+        errors.on(token, "a handler cannot be `unsafe`: remove `unsafe`");
     }
     if !signature.generics.params.is_empty() {
         errors.on(&signature.generics, "a handler has no generics: it handles one message type");

@@ -11,7 +11,7 @@ const GROUP_BYTES_MAX: usize = 64;
 /// What is wrong, and the name as it could be written.
 pub(crate) fn check(name: &str, example: &str) -> Result<(), String> {
     if name.is_empty() {
-        return Err(format!("a wire name is not empty: write one such as `{example}`"));
+        return Err(format!("a wire name must not be empty: write one such as `{example}`"));
     }
     if name.len() > NAME_BYTES_MAX {
         let bytes = name.len();
@@ -39,7 +39,7 @@ pub(crate) fn check(name: &str, example: &str) -> Result<(), String> {
 /// What is wrong, and the name as it could be written.
 pub(crate) fn check_group(group: &str) -> Result<(), String> {
     if group.is_empty() {
-        return Err("a group has a name: write one such as `billing`".to_owned());
+        return Err("a group name must not be empty: write one such as `billing`".to_owned());
     }
     if group.len() > GROUP_BYTES_MAX {
         let bytes = group.len();
@@ -144,7 +144,7 @@ mod tests {
         }
         assert_eq!(problem("orders.place"), "the version at the end is missing: write `orders.place.v1`");
         assert_eq!(problem("v1"), "the words before the version are missing: write `orders.place.v1`");
-        assert_eq!(problem(""), "a wire name is not empty: write one such as `orders.place.v1`");
+        assert_eq!(problem(""), "a wire name must not be empty: write one such as `orders.place.v1`");
     }
 
     #[test]

@@ -118,7 +118,7 @@ mod tests {
         };
         check(DeliveryError::Overloaded, "overloaded", "a.v1: overloaded; nothing ran");
         check(DeliveryError::InProgress, "in-progress", "a.v1: still in progress");
-        let lost = "a.v1: connection lost while waiting for the answer; it may have run";
+        let lost = "a.v1: connection lost while waiting for the reply; it may have run";
         check(DeliveryError::Disconnected, "disconnected", lost);
     }
 

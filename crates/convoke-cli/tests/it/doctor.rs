@@ -83,15 +83,15 @@ async fn a_database_is_looked_at_as_well() {
     let looked_at = |url: &str| convoke(&["doctor", "--nats", &nats.url(), "--database", url]);
     let url = postgres.url();
     let without_tables =
-        looked_at(&url).ended(1).said(&["postgres\n  fine     version 1", "no tables of Convoke"]);
+        looked_at(&url).ended(1).said(&["postgres\n  fine     version 1", "tables are missing"]);
     without_tables.said(&["--database postgres` prints", "synchronous_commit is off"]);
     let pool = PgPool::connect(&url).await.expect("it connects");
     Stores::migrate(&pool).await.expect("the tables are made");
-    looked_at(&url).ended(0).said(&["Convoke's tables of version 1"]);
+    looked_at(&url).ended(0).said(&["Convoke's tables have version 1"]);
     sqlx::query("UPDATE convoke_schema SET version = 2").execute(&pool).await.expect("it is written");
     looked_at(&url).ended(1).said(&["tables have version 2", "expected: 1"]);
     postgres.stop().await.expect("it stops");
-    looked_at(&url).ended(1).soon().said(&["the database could not be checked"]);
+    looked_at(&url).ended(1).soon().said(&["failed to check the database"]);
     looked_at("mysql://127.0.0.1").ended(2).said(&["`postgres://..` or `sqlite:FILE`"]);
     looked_at("sqlite:nowhere.db").ended(1).said(&["unable to open"]);
 }
@@ -113,7 +113,7 @@ async fn what_nodes_may_not_do_is_found_and_what_is_printed_is_enough() {
     let asked = [&["doctor", "--nats", &url], &ANN[..]].concat();
     convoke(&asked).ended(1).said(&["may not subscribe to", "_INBOX.", "set `inbox_prefix`"]);
     let asked = [&asked[..], &["--nats-inbox-prefix", "_INBOX.convoke.orders"]].concat();
-    convoke(&asked).ended(0).said(&["fine     the NATS user may do what each node does"]);
+    convoke(&asked).ended(0).said(&["fine     the NATS user has the permissions that every node needs"]);
 
     let Some(nats) = permitting(r#"permissions: { publish: { deny: "$KV.>" } }"#).await else { return };
     let url = nats.url();
@@ -163,11 +163,11 @@ async fn servers_that_are_away_are_told_within_five_seconds() {
     let asked = ["doctor", "--nats", &nats_url, "--redis", &redis_url];
     nats.pause();
     redis.pause();
-    convoke(&asked).ended(1).soon().said(&["does not answer", "2 errors"]);
+    convoke(&asked).ended(1).soon().said(&["is not responding", "2 errors"]);
     nats.kill();
     redis.kill();
     let ran = convoke(&asked).ended(1).soon();
-    ran.said(&["NATS cannot be reached", "2 errors", "does not answer"]);
+    ran.said(&["NATS cannot be reached", "2 errors", "is not responding"]);
 }
 
 #[tokio::test]

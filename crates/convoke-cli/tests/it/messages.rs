@@ -173,11 +173,11 @@ async fn each_failure_says_what_to_do_and_has_its_code() {
         &["the handler failed", "no water"],
     );
     let late = ["send", "seats.clean.v1", r#"{"minutes": 1}"#, "--timeout", "300ms"];
-    check(&late, 1, "timed-out", &["no answer in time; it may have run"]);
+    check(&late, 1, "timed-out", &["no reply in time; it may have run"]);
     let config = NamedTempFile::new().expect("a file");
     std::fs::write(config.path(), "[config]\nrequest_timeout = \"300ms\"\n").expect("it is written");
     let as_the_nodes = ["--config", config.path().to_str().expect("a plain path")];
-    check(&[&late[..3], &as_the_nodes].concat(), 1, "timed-out", &["no answer in time"]);
+    check(&[&late[..3], &as_the_nodes].concat(), 1, "timed-out", &["no reply in time"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -207,7 +207,7 @@ fn what_cannot_be_sent_is_refused_before_anything_is_connected() {
     refused(&["send", "a.b.v1", "{seats: 2}"], "in single quotes");
     refused(&["send", "a.b.v1", "1", "--key", "two words"], "without spaces");
     refused(&["send", "a.b.v1", "1", "--header", "tenant"], "tenant=acme");
-    refused(&["send", "a.b.v1", "1", "--header", "a b=c"], "a header's name");
+    refused(&["send", "a.b.v1", "1", "--header", "a b=c"], "a header name");
     let largest = usize::try_from(INPUT_BYTES_MAX).expect("it fits");
     with_input(&["send", "a.b.v1", "-"], &" ".repeat(largest + 1))
         .ended(2)
@@ -227,7 +227,7 @@ async fn without_nodes_nothing_is_declared_and_nothing_stays() {
         .soon()
         .said(&["not stored", "no stream stores convoke.evt."]);
     for command in ["send", "query", "publish", "tail"] {
-        convoke(&[command, "a b", "1"]).ended(2).said(&["no wire name"]);
+        convoke(&[command, "a b", "1"]).ended(2).said(&["not a valid wire name"]);
     }
     let transport = Transport::connect(nats.url()).await.expect("a good address");
     // it confirms nothing
@@ -235,7 +235,7 @@ async fn without_nodes_nothing_is_declared_and_nothing_stays() {
     let _silent = client.subscribe("convoke.evt.64.a.b.v1").await.expect("it is sent");
     client.flush().await.expect("it is written");
     let late = convoke(&["publish", "a.b.v1", "1", "--timeout", "300ms"]).ended(1);
-    late.said(&["may be stored, or not", "no answer in time"]);
+    late.said(&["may or may not be stored", "no reply in time"]);
     let account = transport.jetstream().query_account().await.expect("it answers");
     assert_eq!((account.streams, account.consumers), (0, 0));
 }

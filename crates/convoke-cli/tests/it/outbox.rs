@@ -104,7 +104,7 @@ async fn what_was_put_aside_is_listed_and_waits_again(stores: &dyn OutboxStore, 
     assert_eq!(counted(&["--yes"]), (5.into(), 5.into()));
     outbox(server, &["list", "--waiting"]).ended(0).said(&["14 waiting, 0 quarantined"]);
     outbox(server, &["retry", "0:0"]).ended(0).said(&["0 of 1 requeued"]);
-    outbox(server, &["retry", "nowhere"]).ended(1).said(&["\"nowhere\" is no place"]);
+    outbox(server, &["retry", "nowhere"]).ended(1).said(&["\"nowhere\" is not an outbox position"]);
 }
 
 #[tokio::test]

@@ -115,7 +115,7 @@ fn forgotten(app: &App) -> Option<&'static str> {
         Discover::Crates(names) if names.is_empty() => None,
         Discover::Nothing if inventory::iter::<Entry>().next().is_none() => None,
         Discover::Nothing => {
-            Some("add `.discover()` to the app, or `.discover_in(&[])` when it is only to send")
+            Some("add `.discover()` to the app, or `.discover_in(&[])` if it only sends messages")
         }
         _ => Some("link the crate that has its handlers with `use the_crate as _;`"),
     }
@@ -160,7 +160,8 @@ fn scheduled(app: &mut App) -> Vec<ScheduledHandler> {
             (Some(schedule), true) => schedule,
             (None, false) => continue,
             (Some(_), false) => {
-                app.problems.push(format!("`{title}` at {at} has a schedule, and its message is no `Tick`"));
+                app.problems
+                    .push(format!("`{title}` at {at} has a schedule, so its message must be a `Tick`"));
                 continue;
             }
             (None, true) => {
@@ -173,7 +174,7 @@ fn scheduled(app: &mut App) -> Vec<ScheduledHandler> {
             Ok(occurrences) => {
                 scheduled.push(ScheduledHandler { name, title: title.clone(), schedule, occurrences });
             }
-            Err(error) => app.problems.push(format!("`{title}` at {at} has a wrong schedule: {error}")),
+            Err(error) => app.problems.push(format!("`{title}` at {at} has an invalid schedule: {error}")),
         }
     }
     scheduled
@@ -184,7 +185,7 @@ fn bad_names(service: &str, node: &str) -> Vec<String> {
         .into_iter()
         .filter(|(_, name)| !is_name(name))
         .map(|(what, name)| {
-            format!("the {what} `{name}` has letters, digits, `-` and `_` only, 1 to 64 of them")
+            format!("the {what} `{name}` is invalid: use 1 to 64 letters, digits, `-` and `_`")
         })
         .collect()
 }
@@ -199,7 +200,10 @@ fn twice_handled(infos: &[&HandlerInfo]) -> Vec<String> {
         .map(|(name, infos)| {
             let (count, kind) = (infos.len(), infos[0].kind.word());
             let places = infos.iter().map(|info| format!("\n    {} at {}", info.title, info.at));
-            format!("{count} handlers for the {kind} `{name}`, which has one:{}", places.collect::<String>())
+            format!(
+                "{count} handlers for the {kind} `{name}`, which must have only one:{}",
+                places.collect::<String>()
+            )
         })
         .collect()
 }
@@ -216,29 +220,33 @@ fn misplaced_options(infos: &[&HandlerInfo]) -> Vec<String> {
             ));
         }
         if options.view && (info.kind != MessageKind::Event || options.group.is_some()) {
-            problems
-                .push(format!("`{title}` at {at} is a `view`, which is for events and without a `group`"));
+            problems.push(format!(
+                "`{title}` at {at} is a `view`, so it must handle an event and have no `group`"
+            ));
         }
         if options.group.is_some_and(|group| !is_name(group)) {
-            problems.push(format!("the group of `{title}` at {at} has letters, digits, `-` and `_` only"));
+            problems.push(format!(
+                "the group of `{title}` at {at} is invalid: use only letters, digits, `-` and `_`"
+            ));
         }
         let retried = info.kind != MessageKind::Query;
         if options.on_dead == OnDead::Park && (!retried || options.view) {
             problems.push(format!(
-                "`{title}` at {at} says `on_dead`, which is for what has dead letters: events, but not those of a view, and commands"
+                "`{title}` at {at} sets `on_dead`, but queries and views have no dead letters: remove it"
             ));
         }
         if !retried && (options.attempts.is_some() || options.backoff.is_some()) {
             problems.push(format!(
-                "`{title}` at {at} says `attempts` or `backoff`, and a query is never repeated: remove them"
+                "`{title}` at {at} sets `attempts` or `backoff`, but queries are never retried: remove them"
             ));
         }
         if options.attempts == Some(0) {
-            problems.push(format!("`{title}` at {at} has `attempts = 0`: it runs at least once"));
+            problems.push(format!("`{title}` at {at} has `attempts = 0`: use at least 1"));
         }
         if options.leader.is_some() && info.kind == MessageKind::Event {
             problems.push(format!(
-                "`{title}` at {at} says `leader`, which is for commands and queries: use `group` to have one node handle an event"
+                "`{title}` at {at} sets `leader`, which is for commands and queries: use `group` to have one node \
+                 handle an event"
             ));
         }
     }
@@ -246,7 +254,8 @@ fn misplaced_options(infos: &[&HandlerInfo]) -> Vec<String> {
     for info in infos.iter().filter(|info| info.kind == MessageKind::Event) {
         if let Some(first) = titles.insert((info.name, &info.title), info) {
             problems.push(format!(
-                "two handlers of `{}` are called `{}`, and a handler is remembered under its name:\n    {}\n    {}",
+                "two handlers of `{}` are called `{}`; rename one, because progress is stored by handler name:\n    \
+                 {}\n    {}",
                 info.name, info.title, first.at, info.at
             ));
         }
@@ -260,11 +269,12 @@ fn without_cluster(app: &App, infos: &[&HandlerInfo]) -> Vec<String> {
         return Vec::new();
     }
     let led = infos.iter().filter(|info| info.options.leader.is_some() && info.kind != MessageKind::Event);
-    let handlers = led
-        .map(|info| format!("`{}` at {} wants the leader, and this app has no cluster", info.title, info.at));
+    let handlers = led.map(|info| {
+        format!("`{}` at {} runs on the leader, but this app has no cluster", info.title, info.at)
+    });
     let singletons = app.singletons.iter();
     let singletons = singletons
-        .map(|(name, _)| format!("the singleton `{name}` runs on the leader, and this app has no cluster"));
+        .map(|(name, _)| format!("the singleton `{name}` runs on the leader, but this app has no cluster"));
     handlers.chain(singletons).collect()
 }
 
@@ -273,7 +283,7 @@ fn bad_singletons(app: &App) -> Vec<String> {
     for (n, (name, _)) in app.singletons.iter().enumerate() {
         if !is_name(name) {
             problems.push(format!(
-                "the singleton's name `{name}` has letters, digits, `-` and `_` only, 1 to 64 of them"
+                "the singleton name `{name}` is invalid: use 1 to 64 letters, digits, `-` and `_`"
             ));
         }
         if app.singletons[..n].iter().any(|(earlier, _)| earlier == name) {
@@ -321,7 +331,8 @@ fn process_local(infos: &[&HandlerInfo], stores: &Stores) -> Vec<String> {
     needy
         .map(|info| {
             format!(
-                "`{}` at {} must run once over all nodes, and other nodes cannot reach these stores: add `.stores(..)` on NATS, Redis or Postgres",
+                "`{}` at {} must run once across all nodes, but other nodes cannot reach these stores: add \
+                 `.stores(..)` on NATS, Redis or Postgres",
                 info.title, info.at
             )
         })

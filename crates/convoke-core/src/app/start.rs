@@ -190,7 +190,7 @@ fn nowhere_to_park(registered: &[RegisteredHandler], transport: &dyn Transport) 
     };
     let (title, at, name) = (&info.title, info.at, transport.capability().name);
     Err(Error::start(format!(
-        "`{title}` at {at} says `on_dead = \"park\"`, and the transport `{name}` keeps nothing parked"
+        "`{title}` at {at} sets `on_dead = \"park\"`, but the transport `{name}` does not support parking"
     )))
 }
 

@@ -28,7 +28,7 @@ where
             Err(error) if is_out_of_files(&error) && close_one() => sleep(FILE_FREE_WITHIN).await,
             Err(error) => {
                 let pause = backoff.next_pause();
-                tracing::error!(%error, ?pause, "accepting a connection failed, will try again");
+                tracing::error!(%error, ?pause, "failed to accept a connection; retrying");
                 sleep(pause).await;
             }
         }

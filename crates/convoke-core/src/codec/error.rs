@@ -81,7 +81,7 @@ impl CodecError {
     pub(super) fn trailing(at: usize, end: usize) -> Self {
         Self::new(
             CodecErrorKind::Trailing,
-            format!("payload goes on behind its value, from byte {at} to byte {end}"),
+            format!("payload has trailing data, from byte {at} to byte {end}"),
         )
     }
 

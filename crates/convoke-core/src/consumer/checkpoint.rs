@@ -212,7 +212,7 @@ impl NodeCheckpoint {
         if !at_once || self.save(node).await {
             return Ok(RecordedUnit::default()); // whoever writes the checkpoint hands the rows to the relay
         }
-        Err(CommitError::Unavailable(StoreError::unavailable("the node stops")))
+        Err(CommitError::Unavailable(StoreError::unavailable("the node is stopping")))
     }
 
     /// Writes the checkpoint for this handler alone: an application's writes have conditions, and those of one event must

@@ -46,7 +46,7 @@ impl ConsumerHandlers {
         self.node.failing.dead_lettered(handler, &arrived.shown());
         let error = joined(&letter.errors);
         arrived.log(node, handler, || {
-            error!(attempts, error, "a message was given up: see `convoke dead show {number}`");
+            error!(attempts, error, "a message was dead-lettered: see `convoke dead show {number}`");
         });
         metrics::count_dead_letter(node, &arrived.incoming.name, handler);
         WorkDone::DeadLettered

@@ -24,8 +24,8 @@ use crate::{
 const CLAIMS_MAX: u32 = 30;
 
 /// The text in the dead letter of a command whose key stands for another one.
-const KEY_REUSED: &str = "the idempotency key was used with another payload: a replay ends here again for as long as that \
-    one's outcome is kept (`retention`). Enqueue the command under a new key, and drop this letter";
+const KEY_REUSED: &str = "the idempotency key was used with another payload, so a replay fails until that outcome \
+    expires (`retention`). Enqueue the command under a new key, and drop this dead letter";
 
 impl ConsumerHandlers {
     /// A group's handler: one completed run per event over all nodes of the group.
@@ -98,7 +98,7 @@ impl ConsumerHandlers {
                 },
                 Ok(Claimed::Owned { fence, attempt, .. }) if self.ends_its_nodes(attempt, arrived) => {
                     let error = format!(
-                        "it was begun {attempt} times and never ended: each node that took it ended or hung"
+                        "it was started {attempt} times and never finished: each node that took it crashed or hung"
                     );
                     let done = self.dead_letter(arrived, handler, vec![error], 0).await;
                     let _ =
@@ -121,12 +121,14 @@ impl ConsumerHandlers {
                             if let Some(metrics) = &work.endpoint().metrics {
                                 metrics.leases_lost.add(1);
                             }
-                            work.log(|| warn!("a run lost its claim: the message is claimed again"));
+                            work.log(|| warn!("an attempt lost its claim; claiming the message again"));
                         }
                     }
                 }
                 Err(error) => {
-                    work.log(|| warn!(%error, "the store of claims is away: the message waits"));
+                    work.log(
+                        || warn!(%error, "the idempotency store is unavailable; the message is delayed"),
+                    );
                     self.node.pause(AWAY_PAUSE).await;
                 }
             }
@@ -225,10 +227,10 @@ impl ConsumerHandlers {
                 Err(error @ (CommitError::Conflict | CommitError::Fenced)) => return Err(error),
                 Err(error @ CommitError::Refused(_)) if unit.has_staged() => return Err(error),
                 Err(error) if self.node.is_stopping() => {
-                    warn!(%error, "a handled message is not recorded, and is handed back");
+                    warn!(%error, "failed to record a handled message; nacking it");
                     return Err(CommitError::Fenced); // nothing that it staged was refused
                 }
-                Err(error) => warn!(%error, "a handled message is not recorded yet"),
+                Err(error) => warn!(%error, "failed to record a handled message; retrying"),
             }
             self.node.pause(AWAY_PAUSE).await;
         }

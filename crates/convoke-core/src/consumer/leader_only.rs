@@ -148,18 +148,18 @@ impl ConsumerHandlers {
                 Ok(SettledBy::Handled) => return Some(WorkDone::Handled),
                 Ok(SettledBy::DeadLettered) => return Some(WorkDone::DeadLettered),
                 Err(error) => {
-                    warn!(handler, %leader, %error, "the leader settled a job in a way that is not known")
+                    warn!(handler, %leader, %error, "failed to decode the leader's result for an enqueued command")
                 }
             },
             Err(error) if error.kind() == TransportErrorKind::TooLarge => {
-                let errors = vec![format!("it cannot be handed to the leader: {error}")];
+                let errors = vec![format!("failed to forward it to the leader: {error}")];
                 return Some(self.dead_letter(arrived, handler, errors, 0).await);
             }
             Err(error) if reached_nobody(&error) => {
-                debug!(%leader, %error, "the leader could not be reached")
+                debug!(%leader, %error, "failed to reach the leader")
             }
             // It may go on there: handed over again it waits for the run under way, under the same claim.
-            other => debug!(handler, %leader, ?other, "the leader has not settled a job yet"),
+            other => debug!(handler, %leader, ?other, "the leader has not finished an enqueued command yet"),
         }
         None
     }
@@ -175,7 +175,8 @@ impl ConsumerHandlers {
         let limits = job_limits(&node.config.limits);
         let (codec, bytes) = incoming.payload.encoded(Codec::default()).map_err(undecodable)?;
         let job: EnqueuedJob = codec.decode(&bytes, &limits).map_err(undecodable)?;
-        let unknown = || DeliveryError::Undecodable("a job of an unknown content type".to_owned());
+        let unknown =
+            || DeliveryError::Undecodable("the enqueued command has an unknown content type".to_owned());
         let arrived = job.arrived(incoming).ok_or_else(unknown)?;
         let endpoint =
             node.endpoints.get(&*arrived.incoming.name).cloned().ok_or(DeliveryError::NoHandler)?;

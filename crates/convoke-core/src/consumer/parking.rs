@@ -109,17 +109,17 @@ impl ConsumerHandlers {
     async fn release(&self, key: &ParkedKey<'_>, holder: String) -> Option<()> {
         warn!(
             key = key.place.key,
-            "a key was held by the dead letter of a handler that is gone, and goes on"
+            "releasing a key held by the dead letter of a handler that no longer exists"
         );
         let place = ParkingKey { handler: holder, ..key.place.clone() };
-        self.call_broker("let a key go", |by| key.parking.hold(&place, None, by)).await
+        self.call_broker("release a key", |by| key.parking.hold(&place, None, by)).await
     }
 
     /// The handler's letter is handled or dropped: when no other one holds the key, what waits behind it is handled in
     /// order, until another one gives up.
     async fn let_go(&self, key: &ParkedKey<'_>) -> WorkDone {
         let released = |by| key.parking.hold(&key.place, None, by);
-        if self.call_broker("let a key go", released).await.is_none() {
+        if self.call_broker("release a key", released).await.is_none() {
             return WorkDone::Stopping;
         }
         loop {
@@ -203,7 +203,7 @@ impl ConsumerHandlers {
 
     /// `None`: the node stops.
     async fn look(&self, key: &ParkedKey<'_>) -> Option<ParkingState> {
-        self.call_broker("see what is parked", |by| key.parking.look(&key.place, by)).await
+        self.call_broker("look up parked messages", |by| key.parking.look(&key.place, by)).await
     }
 
     /// Returns `None` if the message must be nacked: the node is stopping, or the broker rejected the call.

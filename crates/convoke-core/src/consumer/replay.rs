@@ -51,7 +51,7 @@ impl ConsumerHandlers {
     pub(super) async fn dead_letter_unwanted(&self, arrived: &ArrivedMessage) -> WorkDone {
         let handler = arrived.replay.as_ref().map_or_else(String::new, |replay| replay.handler.clone());
         let error = format!(
-            "node `{}` has no handler `{handler}` for {} any more",
+            "node `{}` no longer has a handler `{handler}` for {}",
             self.node.identity.node, arrived.incoming.name
         );
         self.dead_letter(arrived, &handler, vec![error], 0).await

@@ -134,7 +134,9 @@ impl ConsumerHandlers {
                     Some(end) => return Box::pin(self.store_wait_end(end, work)).await,
                     None if fault.is_away() && claim.is_some_and(|claim| self.may_wait(claim)) => {
                         let error = joined(&fault.chain());
-                        work.log(|| warn!(error, "a command cannot go on now, and comes again"));
+                        work.log(|| {
+                            warn!(error, "a command failed because a dependency is unavailable; retrying")
+                        });
                         Box::pin(node.pause(AWAY_PAUSE)).await;
                         return RunsEnded::Stopping;
                     }
@@ -148,7 +150,7 @@ impl ConsumerHandlers {
             let error = joined(&fault.chain());
             if gives_up {
                 if self.subscription == Subscription::View {
-                    cx.log(|| error!(attempts, error, "a view lacks an event that it could not handle"));
+                    cx.log(|| error!(attempts, error, "a view failed to handle an event and skipped it"));
                 }
                 return RunsEnded::GaveUp { fault, attempts };
             }
@@ -157,7 +159,7 @@ impl ConsumerHandlers {
             }
             let pause = fault.retry_after().unwrap_or_else(|| node.backoff(endpoint.backoff, attempts));
             let again_in = Duration::from_millis(millis(pause)); // nobody reads nanoseconds
-            cx.log(|| warn!(attempts, ?again_in, error, "a handler failed, trying again"));
+            cx.log(|| warn!(attempts, ?again_in, error, "a handler failed; retrying"));
             Box::pin(node.pause(pause)).await;
         }
         RunsEnded::Stopping
@@ -176,11 +178,11 @@ impl ConsumerHandlers {
             Ok(()) => RunsEnded::Waits,
             Err(error) if error.kind() == TransportErrorKind::TooLarge => {
                 let fault =
-                    Fault::new(format!("failed to store the command for the end of its wait: {error}"));
+                    Fault::new(format!("failed to schedule the command for the end of its wait: {error}"));
                 RunsEnded::GaveUp { fault, attempts: 1 }
             }
             Err(error) => {
-                work.log(|| warn!(%error, "a command cannot wait now, and comes again"));
+                work.log(|| warn!(%error, "failed to suspend a command for its wait; retrying"));
                 self.node.pause(AWAY_PAUSE).await;
                 RunsEnded::Stopping
             }

@@ -36,7 +36,9 @@ impl StagedMessage<'_> {
     /// Sent and enqueued commands share their keys. Setting a key on an event turns the attempt into a fault.
     pub fn idempotency_key(self, key: impl Into<String>) -> Self {
         self.change(|StagedItem { message, .. }| match message.kind {
-            MessageKind::Event => Err(Invalid::field("idempotency_key", "an event has none")),
+            MessageKind::Event => {
+                Err(Invalid::field("idempotency_key", "events cannot have an idempotency key"))
+            }
             _ => message.envelope.set_key(Some(key.into())),
         })
     }

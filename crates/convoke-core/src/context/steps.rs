@@ -78,7 +78,7 @@ pub(crate) struct EndedSteps {
 
 /// Why a step has no answer.
 #[derive(Debug, thiserror::Error)]
-#[error("step `{step}` has no answer")]
+#[error("step `{step}` has no result")]
 struct NoAnswer {
     step: String,
     source: BoxError,
@@ -100,8 +100,8 @@ impl RunSteps {
         match self.answered.lock().insert(name.to_owned()) {
             true => Ok(()),
             false => Err(Fault::poison(format!(
-                "two steps of one run are named `{name}`, and the second one would get the answer of the first: put what differs into \
-                 the name"
+                "two steps of one handler are named `{name}`, so the second would get the result of the first: give \
+                 each a unique name"
             ))),
         }
     }
@@ -280,7 +280,7 @@ impl Context {
         command: &StepContent,
     ) -> Result<Option<Bytes>, Fault> {
         if self.endpoint().info.options.view {
-            return Err(Fault::poison("a view has no steps: it is replayed at every start"));
+            return Err(Fault::poison("a view may not use steps: it is replayed at every start"));
         }
         let mut record = self.steps().record.lock().await;
         if record.is_none() {
@@ -316,18 +316,19 @@ impl Context {
             Codec::MessagePack.encode_verified(answer).or_else(|_| canonical(answer)).map_err(Fault::new)?;
         if answer.len() > ANSWER_BYTES_MAX {
             return Err(Fault::poison(format!(
-                "the answer of step `{name}` is larger than 64 KiB: keep it in a store, and return its key"
+                "the result of step `{name}` is larger than 64 KiB: keep it in a store, and return its key"
             )));
         }
         let mut record = self.steps().record.lock().await;
         let Some(StepsRecord { version, finished }) = record.as_mut() else {
-            return Err(Fault::new("the answer of another step could not be stored"));
+            return Err(Fault::new("failed to store the result of another step"));
         };
         finished.insert(name.to_owned(), FinishedStep { command, answer });
         let bytes = Codec::MessagePack.encode(&*finished).map_err(Fault::new)?;
         if bytes.len() > RECORD_BYTES_MAX {
             return Err(Fault::poison(
-                "the answers of all steps are larger than 512 KiB together: keep them in a store, and return their keys",
+                "the results of all steps together are larger than 512 KiB: keep them in a store, and return their \
+                 keys",
             ));
         }
         match self.at.node.stores.inbox.save(&self.steps_scope(), bytes, *version).await {
@@ -363,13 +364,13 @@ impl Context {
 
 fn changed(step: &str) -> Fault {
     Fault::poison(format!(
-        "step `{step}` was sent with another content by an earlier run: make it from the message and from earlier steps \
-         alone, or give it a name of its own"
+        "step `{step}` was sent with a different payload by an earlier attempt: build it only from the message and \
+         earlier steps, or give it a different name"
     ))
 }
 
 fn taken_over() -> Fault {
-    Fault::new("another run of this handler has gone on")
+    Fault::new("another attempt of this handler has taken over")
 }
 
 #[cfg(test)]

@@ -113,7 +113,7 @@ impl Context {
                 true => self.wait_over(event, key, &step, wait)?,
                 false => self.time_is_up(&step, &wait, Duration::from_millis(until.saturating_sub(now)))?,
             };
-            let text = format!("it waits for `{event}` of `{key}`: hand this on with `?`");
+            let text = format!("the handler is waiting for `{event}` of `{key}`: propagate this with `?`");
             return Err(Fault::waiting(text, end));
         }
         self.finish_step(&step, StepContent::default(), &content).await?;
@@ -130,9 +130,9 @@ impl Context {
         let problem = if !self.is_stored() || self.kind() != MessageKind::Command {
             format!("only an enqueued command can wait for an event, and `{name}` was sent: use `enqueue`")
         } else if !self.at.node.awaited.contains(event) {
-            format!("no handler takes `{event}` for those who wait: add `.awaits::<..>()` to the app")
+            format!("the app is not set up to wait for `{event}`: add `.awaits::<..>()` to the app")
         } else if within > WAIT_MAX {
-            format!("a handler waits 29 days at most, and not {within:?}")
+            format!("a handler can wait 29 days at most, not {within:?}")
         } else {
             return Ok(());
         };
@@ -162,7 +162,7 @@ impl Context {
     async fn forget_wait_end(&self, step: &str) {
         let id = self.id_again(step, "time");
         if let Err(error) = self.at.node.transport.cancel(id, Instant::now() + STORE_TIMEOUT).await {
-            debug!(%id, %error, "the end of a wait that is over stays until it is due");
+            debug!(%id, %error, "failed to cancel the timeout of a finished wait; it stays stored until it is due");
         }
     }
 

@@ -133,8 +133,10 @@ impl EndpointServer {
             if let Some(metrics) = &endpoint.metrics {
                 metrics.leases_lost.add(1);
             }
-            let (fence, text) =
-                (holder.fence, "a run was cut off: another node took its key over, and runs it again");
+            let (fence, text) = (
+                holder.fence,
+                "an attempt was cancelled: another node took over its idempotency key and runs it again",
+            );
             cx.log(|| warn!(fence, "{text}"));
         }
     }
@@ -155,7 +157,7 @@ impl HandlerEndpoint {
         loop {
             let since = Instant::now();
             let claimed = timeout_at(deadline, claims.claim(key, claim)).await;
-            match claimed.unwrap_or_else(|_| Err(StoreError::unavailable("no answer before the deadline"))) {
+            match claimed.unwrap_or_else(|_| Err(StoreError::unavailable("no reply before the deadline"))) {
                 Ok(Claimed::Owned { fence, message_id, attempt }) => {
                     let holder = ClaimHolder { owner: claim.owner, fence };
                     return Ok(ClaimTurn::Run { held: HeldClaim { holder, since }, message_id, attempt });
@@ -172,13 +174,15 @@ impl HandlerEndpoint {
                 Err(error) if self.info.options.on_store_error == OnStoreError::Proceed => {
                     if let Some(requests) = node.outage_lines.unclaimed.count() {
                         let name = self.info.name;
-                        warn!(name, requests, %error, "running without a claim: a repeat may run again");
+                        warn!(name, requests, %error, "running without an idempotency claim; a duplicate may run \
+                            again");
                     }
                     return Ok(ClaimTurn::Unclaimed);
                 }
                 Err(error) => {
                     if let Some(requests) = node.outage_lines.refused.count() {
-                        warn!(name = self.info.name, requests, %error, "refused: the idempotency store is away");
+                        warn!(name = self.info.name, requests, %error, "command rejected: the idempotency store is \
+                            unavailable");
                     }
                     let away = DeliveryError::Unavailable(format!("{}: {error}", claims.name()));
                     return Err(self.count_not_admitted(away));
@@ -213,7 +217,7 @@ pub(crate) async fn under_lease<T>(
                 }
                 Ok(Ok(false)) => return,
                 Ok(Err(error)) => {
-                    debug!(%error, "a lease could not be renewed, trying again");
+                    debug!(%error, "failed to renew a lease; retrying");
                     next = Instant::now() + lease / 10;
                     if next >= held_until {
                         return;
@@ -258,7 +262,7 @@ impl HandlerEndpoint {
             }
             Ok(Err(CommitError::Fenced)) => None,
             Ok(Err(error)) => Some(give_back(node, key, holder, error.into()).await),
-            Err(_) => Some(Err(DeliveryError::fault("ran, but storing the outcome took too long"))),
+            Err(_) => Some(Err(DeliveryError::fault("the handler ran, but storing its outcome timed out"))),
         }
     }
 }
@@ -273,7 +277,7 @@ async fn commit_answered(
     loop {
         match unit.commit(node).await {
             Err(error @ (CommitError::Unavailable(_) | CommitError::StaleVersion)) => {
-                debug!(%error, "an outcome could not be stored, trying again");
+                debug!(%error, "failed to store an outcome; retrying");
                 sleep(COMPLETE_PAUSE).await;
             }
             ended => return ended,
@@ -288,7 +292,7 @@ async fn give_back(
     failed: DeliveryError,
 ) -> Result<Response, DeliveryError> {
     if let Err(error) = node.stores.idempotency.release(key, holder, Duration::ZERO).await {
-        debug!(%error, "a claim was not released; its lease will end");
+        debug!(%error, "failed to release a claim; its lease will expire");
     }
     Err(failed)
 }
@@ -301,7 +305,9 @@ impl HandlerEndpoint {
             None => answer.body.encode(StoredOutcome::CODEC).map_err(DeliveryError::fault)?,
         };
         if bytes.len() > StoredOutcome::BYTES_MAX {
-            return Err(DeliveryError::fault("the answer is larger than a stored outcome may be (256 KiB)"));
+            return Err(DeliveryError::fault(
+                "the reply is larger than the limit for a stored outcome (256 KiB)",
+            ));
         }
         Ok(StoredOutcome { rejected: answer.is_rejected(), answer: bytes })
     }

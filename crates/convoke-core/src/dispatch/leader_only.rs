@@ -102,7 +102,7 @@ impl EndpointServer {
             Ok(Response::Failed(failed @ DeliveryError::NotLeader { .. })) => Err(failed),
             Ok(answered) => Ok(Ok(answered)),
             Err(error) if reached_nobody(&error) => {
-                debug!(%leader, %error, "the leader could not be reached");
+                debug!(%leader, %error, "failed to reach the leader");
                 Err(DeliveryError::Unavailable(format!("the leader {leader}: {error}")))
             }
             Err(error) => Ok(Err(error.into())),

@@ -245,7 +245,7 @@ impl NodeInner {
         if cx.attempt() == before {
             return Err(NotLeader::default().into()); // the handler did not begin
         }
-        cx.log(|| warn!(%fence, "a run was cancelled: this node leads no more"));
+        cx.log(|| warn!(%fence, "a handler was cancelled: this node lost leadership"));
         Err(DeliveryError::Disconnected) // it may have done something
     }
 
@@ -267,9 +267,9 @@ impl NodeInner {
                     span.fail(|| error.to_string());
                 }
                 if let Some(requests) = self.outage_lines.unstored.count() {
-                    warn!(name, requests, %error, "a staged message could not be stored");
+                    warn!(name, requests, %error, "failed to store a staged message");
                 }
-                return Err(DeliveryError::fault(format!("a staged `{name}` could not be stored: {error}")));
+                return Err(DeliveryError::fault(format!("failed to store a staged `{name}`: {error}")));
             }
         }
         Ok(())

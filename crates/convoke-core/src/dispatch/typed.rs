@@ -202,7 +202,7 @@ fn read<T: Serialize + DeserializeOwned + Send + Sync + 'static>(
         },
         other => other,
     };
-    let unreadable = |error| DeliveryError::fault(format!("the answer could not be read: {error}"));
+    let unreadable = |error| DeliveryError::fault(format!("failed to decode the reply: {error}"));
     let (codec, bytes) = payload.encoded(Codec::default()).map_err(unreadable)?;
     codec.decode(&bytes, limits).map_err(unreadable)
 }

@@ -91,7 +91,7 @@ pub fn read_request(bytes: &[u8], limits: &Limits) -> Result<Incoming, DeliveryE
         Codec::MessagePack.decode(bytes, &around(limits)).map_err(|error| undecodable(error.to_string()))?;
     if read.version != VERSION {
         return Err(undecodable(format!(
-            "its form has the version {}, and this node knows {VERSION}",
+            "its format version is {}, but this node supports {VERSION}",
             read.version
         )));
     }
@@ -130,7 +130,7 @@ pub fn read_answer(bytes: &[u8], limits: &Limits) -> Result<Response, TransportE
     let read: FramedAnswer =
         Codec::MessagePack.decode(bytes, &around(limits)).map_err(|error| broken(error.into()))?;
     if read.version != VERSION {
-        return Err(broken(format!("an answer of version {}", read.version).into()));
+        return Err(broken(format!("the reply has unsupported version {}", read.version).into()));
     }
     let payload =
         |content: FramedContent| content.payload().ok_or_else(|| broken("an unknown content type".into()));

@@ -305,7 +305,7 @@ impl BusHub {
             sleep(after).await;
             bus.scheduled.lock().remove(&id);
             if bus.enqueue(message).is_err() {
-                error!(%id, "a scheduled job found no room, and is lost");
+                error!(%id, "a scheduled command was dropped: the queue is full");
             }
         });
         scheduled.insert(id, waiting.abort_handle());

@@ -346,7 +346,7 @@ pub(super) fn begin(
         if let Ok(settled) = settled {
             return settled;
         }
-        error!("an event was not settled and is delivered again: its consumer panicked");
+        error!("redelivering an unacknowledged event: its consumer panicked");
         sleep(PANIC_PAUSE).await;
         Settled::HandBack
     }

@@ -76,7 +76,7 @@ impl<'a, C: Command> Enqueue<'a, C> {
         if mediator.is_view() {
             return Err(DeliveryError::fault("a view may not enqueue: it is replayed at every start").into());
         }
-        let too_far = |delay| Invalid::field("delay", format!("{delay:?} is later than a clock can say"));
+        let too_far = |delay| Invalid::field("delay", format!("a delay of {delay:?} is too long"));
         let due = due.map_err(|delay| SendError::Invalid(too_far(delay)))?;
         let deadline = mediator.deadline(Instant::now(), timeout);
         let mut envelope = mediator.envelope(&headers).map_err(SendError::Invalid)?;

@@ -28,10 +28,10 @@ pub(crate) fn register_metrics(node: &Arc<NodeInner>) {
     }
     let name = KeyValue::new("node", node.identity.node.clone());
     let handlers: Arc<[_]> = node.activity.handlers.iter().map(Arc::downgrade).collect();
-    handler_gauge("convoke.running", "runs that are under way", &name, &handlers, |handler| {
+    handler_gauge("convoke.running", "handler executions in flight", &name, &handlers, |handler| {
         handler.gate.running()
     });
-    handler_gauge("convoke.queued", "requests that wait for a run", &name, &handlers, |handler| {
+    handler_gauge("convoke.queued", "requests waiting for a handler", &name, &handlers, |handler| {
         handler.gate.queued()
     });
     let last_health = LastHealth::default();
@@ -56,11 +56,15 @@ pub(crate) fn register_metrics(node: &Arc<NodeInner>) {
             health.outbox.iter().for_each(|lag| to.observe(value(lag), &name));
         });
     };
-    outbox("convoke.outbox.waiting", "messages that wait for the broker", |lag| lag.waiting as f64);
-    outbox("convoke.outbox.oldest_seconds", "for how long the oldest of them waits", |lag| {
+    outbox("convoke.outbox.waiting", "outbox messages waiting to be published", |lag| lag.waiting as f64);
+    outbox("convoke.outbox.oldest_seconds", "age of the oldest waiting outbox message", |lag| {
         lag.oldest.unwrap_or_default().as_secs_f64()
     });
-    outbox("convoke.outbox.rejected", "messages that the broker will never take", |lag| lag.set_aside as f64);
+    outbox(
+        "convoke.outbox.rejected",
+        "outbox messages quarantined because the broker rejects them permanently",
+        |lag| lag.set_aside as f64,
+    );
     tokio::spawn(ask(Arc::downgrade(node), last_health));
 }
 

@@ -49,14 +49,14 @@ impl EventFailure {
     fn sentence(&self) -> String {
         let Self { event, cause, .. } = self;
         match self.fate {
-            EventFate::Retried => format!("it failed on {event} and is run again: {cause}"),
+            EventFate::Retried => format!("it failed on {event} and is being retried: {cause}"),
             EventFate::DeadLettered if self.stored => {
-                format!("it gave up {event}, which is a dead letter now: {cause}")
+                format!("it failed on {event}, which was dead-lettered: {cause}")
             }
             EventFate::DeadLettered => {
-                format!("it gave up {event}, and no dead letter is stored yet: {cause}")
+                format!("it failed on {event}, and no dead letter is stored yet: {cause}")
             }
-            EventFate::Missing => format!("this view lacks {event}, which it could not handle: {cause}"),
+            EventFate::Missing => format!("this view is missing {event}, which it failed to handle: {cause}"),
         }
     }
 
@@ -143,9 +143,9 @@ mod tests {
     async fn a_failure_is_told_until_the_handler_works_again() {
         let failing = FailingHandlers::default();
         failing.failed("bill", "sold 1", EventFate::Retried, "disk full");
-        check(&failing, &["handler bill: it failed on sold 1 and is run again: disk full"]);
+        check(&failing, &["handler bill: it failed on sold 1 and is being retried: disk full"]);
         failing.works("ship");
-        check(&failing, &["handler bill: it failed on sold 1 and is run again: disk full"]);
+        check(&failing, &["handler bill: it failed on sold 1 and is being retried: disk full"]);
         failing.works("bill");
         check(&failing, &[]);
     }
@@ -153,11 +153,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_dead_letter_is_told_for_a_minute_and_until_the_handler_works_again() {
         let failing = FailingHandlers::default();
-        let told = "handler bill: it gave up sold 1, which is a dead letter now: disk full";
+        let told = "handler bill: it failed on sold 1, which was dead-lettered: disk full";
         failing.failed("bill", "sold 1", EventFate::DeadLettered, "disk full");
         failing.dead_lettered("ship", "sold 1");
         failing.dead_lettered("bill", "sold 0");
-        check(&failing, &["handler bill: it gave up sold 1, and no dead letter is stored yet: disk full"]);
+        check(&failing, &["handler bill: it failed on sold 1, and no dead letter is stored yet: disk full"]);
         failing.dead_lettered("bill", "sold 1");
         failing.failed("bill", "sold 2", EventFate::Retried, "busy");
         failing.works("bill");
@@ -178,6 +178,9 @@ mod tests {
         failing.failed("count", "sold 1", EventFate::Missing, "no `seats`");
         failing.works("count");
         tokio::time::advance(TOLD_FOR * 60).await;
-        check(&failing, &["handler count: this view lacks sold 1, which it could not handle: no `seats`"]);
+        check(
+            &failing,
+            &["handler count: this view is missing sold 1, which it failed to handle: no `seats`"],
+        );
     }
 }

@@ -90,7 +90,7 @@ impl Dependency {
         let problem = match timeout(within, ping).await {
             Ok(Ok(())) => None,
             Ok(Err(error)) => Some(Into::<BoxError>::into(error).to_string()),
-            Err(_) => Some(format!("no answer within {} ms", within.as_millis())),
+            Err(_) => Some(format!("no response within {} ms", within.as_millis())),
         };
         Self::new(name, needed, problem)
     }
@@ -234,7 +234,7 @@ impl NodeInner {
         }
         if let Some(oldest) = self.views_begin.get() {
             let problem =
-                format!("they lack what was published before {oldest}: the stream keeps no older events");
+                format!("events published before {oldest} are missing: the stream keeps no older events");
             dependencies.push(Dependency::new("views", false, Some(problem)));
         }
         dependencies.extend(self.gaps.dependencies());

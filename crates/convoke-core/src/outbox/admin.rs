@@ -72,5 +72,5 @@ pub struct WaitingRow {
 /// Creates the error for a place that is not valid for this store.
 #[must_use]
 pub fn unknown_place(place: &str) -> StoreError {
-    StoreError::refused(format!("{place:?} is no place in an outbox: take one that a list told"))
+    StoreError::refused(format!("{place:?} is not an outbox position: use one from the outbox listing"))
 }

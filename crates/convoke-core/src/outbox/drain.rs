@@ -38,8 +38,7 @@ impl OutboxRelay {
     async fn take_slot(&self, slot: u16) -> Option<HeldRows> {
         let since = Instant::now();
         let taken = self.store.take(&self.outbox, slot).await;
-        let slot_state =
-            taken.inspect_err(|error| debug!(%error, slot, "the outbox cannot be looked at")).ok()?;
+        let slot_state = taken.inspect_err(|error| debug!(%error, slot, "failed to read the outbox")).ok()?;
         self.lags.note(slot, &slot_state);
         Some(HeldRows { batch: slot_state.batch?, since, waited: slot_state.oldest })
     }
@@ -135,13 +134,13 @@ impl NodeShared {
                 }
                 Err(error) => {
                     // The lease ends by itself, and whoever finds the rows publishes them under the same ids.
-                    warn!(%error, slot = slot_lease.slot, "published rows could not be settled");
+                    warn!(%error, slot = slot_lease.slot, "failed to mark outbox rows as published");
                     return None;
                 }
             }
         }
         if !all && let Err(error) = relay.store.give_back(&relay.outbox, slot_lease).await {
-            debug!(%error, slot = slot_lease.slot, "a slot was not given back; its lease will end");
+            debug!(%error, slot = slot_lease.slot, "failed to release an outbox slot; its lease will expire");
         }
         None
     }
@@ -185,7 +184,7 @@ impl NodeShared {
                 Err(problem) => Some(problem),
             };
             if let Some(problem) = &set_aside {
-                error!(problem, "a message of the outbox is put aside: the broker will never take it");
+                error!(problem, "quarantined an outbox message: the broker rejects it permanently");
             }
             settled.push(RowResult { place: place.to_owned(), set_aside });
         }
@@ -217,7 +216,7 @@ impl NodeShared {
                         Ok(Some(error.to_string()))
                     }
                     _ => {
-                        debug!(name, %error, "a message of the outbox waits");
+                        debug!(name, %error, "failed to publish an outbox message; retrying");
                         Err(())
                     }
                 }

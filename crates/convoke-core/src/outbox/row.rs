@@ -102,7 +102,7 @@ impl StagedRow {
         };
         let bytes = Codec::MessagePack.encode(&written).map_err(|error| error.to_string())?;
         if bytes.len() > Self::BYTES_MAX {
-            return Err(format!("`{}` is larger than what an outbox takes (8 MiB)", message.name));
+            return Err(format!("`{}` is larger than the outbox limit (8 MiB)", message.name));
         }
         Ok(Self { id: envelope.id(), bytes })
     }
@@ -119,7 +119,7 @@ impl StagedRow {
         let codec = Codec::from_content_type(&written.codec).ok_or("an unknown codec")?;
         let kind = kind(written.command);
         let message = Outgoing {
-            name: known(&written.name).ok_or("more different wire names than a process keeps")?,
+            name: known(&written.name).ok_or("too many distinct wire names in one process")?,
             kind,
             partition: written.partition,
             payload: Payload::Bytes { codec, bytes: written.payload },

@@ -18,17 +18,17 @@ pub(crate) struct UnitOfWork<'a> {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CommitError {
     /// A condition of the writes does not hold. The handler may run again.
-    #[error("another writer was faster")]
+    #[error("a concurrent write conflicted with this one")]
     Conflict,
-    #[error("another run took the claim over")]
+    #[error("another attempt took over the claim")]
     Fenced,
     /// The checkpoint has another version than the unit says.
     #[error("another process writes the same checkpoint")]
     StaleVersion,
     /// The store will never take it.
-    #[error("the outcome, with what the handler staged, was refused: {0}")]
+    #[error("the store rejected the outcome and the staged writes: {0}")]
     Refused(StoreError),
-    #[error("the outbox has no room: nothing that this run staged was stored")]
+    #[error("the outbox is full: nothing that this attempt staged was stored")]
     Full,
     /// The store did not answer: the unit may be recorded. To commit it again is safe.
     #[error(transparent)]
@@ -37,7 +37,7 @@ pub(crate) enum CommitError {
 
 /// A unit of work that is recorded. Its rows still have to be handed to [`NodeShared::relay_rows`].
 #[derive(Default)]
-#[must_use = "its rows are published late when nobody hands them to the relay"]
+#[must_use = "its rows are published late unless they are passed to the relay"]
 pub(crate) struct RecordedUnit {
     /// The new version of the checkpoint; 0 for other records.
     pub(crate) version: u64,

@@ -48,9 +48,7 @@ impl NodeInspector {
                 let payload = Payload::Bytes { codec: Codec::default(), bytes };
                 Response::Replied { payload, replayed: false }
             }
-            None => {
-                Response::Failed(DeliveryError::Undecodable("a question that is not known here".to_owned()))
-            }
+            None => Response::Failed(DeliveryError::Undecodable("unknown inspection request".to_owned())),
         }
     }
 }

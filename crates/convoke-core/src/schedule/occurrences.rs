@@ -28,19 +28,23 @@ impl Occurrences {
         let (expression, zone) = match times {
             ScheduleTimes::Every(period) => {
                 let seconds = i64::try_from(period.as_secs()).ok().filter(|seconds| *seconds > 0);
-                return seconds.map(Self::Every).ok_or_else(|| "its period is a second at least".to_owned());
+                return seconds
+                    .map(Self::Every)
+                    .ok_or_else(|| "the period must be at least one second".to_owned());
             }
             ScheduleTimes::Daily { hour, minute, zone } => (format!("{minute} {hour} * * *"), zone),
             ScheduleTimes::Cron { expression, zone } => (expression.to_owned(), zone),
         };
         let fields: Vec<_> = expression.split_ascii_whitespace().collect();
-        let &[_, hours, ..] = &fields[..] else { return Err("a cron expression has five fields".to_owned()) };
+        let &[_, hours, ..] = &fields[..] else {
+            return Err("a cron expression must have five fields".to_owned());
+        };
         let zone = TimeZone::get(zone).map_err(|error| error.to_string())?;
         let mut options = ParseOptions::default();
         options.fallback_timezone_option = FallbackTimezoneOption::UTC;
         let crontab = |text: &str| parse_crontab_with(text, options).map_err(|error| error.to_string());
         if fields.len() != 5 {
-            return Err("a cron expression has five fields".to_owned());
+            return Err("a cron expression must have five fields".to_owned());
         }
         // With `*` as the hour it runs in both hours that clocks show alike; other expressions run once.
         match (hours, zone.iana_name()) {

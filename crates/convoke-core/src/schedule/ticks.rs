@@ -81,7 +81,8 @@ impl TickSender {
                 Err(error) if is_conflict(&error) => {} // another node was faster: its record is read next
                 Err(_) if self.node.is_stopping() => return,
                 Err(error) => {
-                    warn!(%error, handler = self.handler.title, "a schedule waits for its store or broker");
+                    warn!(%error, handler = self.handler.title, "a schedule is delayed: its store or broker is \
+                        unavailable");
                     self.node.pause(AWAY_PAUSE).await;
                 }
             }
@@ -127,11 +128,11 @@ impl TickSender {
         let handler = &*self.handler.title;
         match (skips, missed) {
             (true, _) => {
-                warn!(handler, first = %next, last = %due, "a handler skips the times that it missed")
+                warn!(handler, first = %next, last = %due, "a scheduled handler is skipping its missed runs")
             }
             (false, 0) => {}
             (false, _) => {
-                warn!(handler, missed, first = %next, runs_for = %due, "a handler missed times of its schedule")
+                warn!(handler, missed, first = %next, runs_for = %due, "a scheduled handler missed runs")
             }
         }
         Ok(())
@@ -173,7 +174,8 @@ impl TickSender {
         let now = clock::now();
         if record.until.duration_since(now) > LATE {
             let (handler, until) = (&*self.handler.title, record.until);
-            warn!(handler, %until, "a node whose clock is ahead wrote the record of a schedule: it goes on by the clock of this one");
+            warn!(handler, %until, "a schedule's record was written by a node whose clock is ahead; continuing with \
+                this node's clock");
             record.until = now - LATE; // what has run since does not run again
         }
         Ok(Some((record, version)))

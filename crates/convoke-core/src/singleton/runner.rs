@@ -54,7 +54,7 @@ async fn live(node: &Arc<NodeInner>, leading: &NodeLeadership, (one, task): Star
         };
         let Some(term) = term else { continue };
         if leading.while_leading(term, in_term(node, leading, (one, task), term)).await.is_none() {
-            info!(singleton = &*one.name, term, "a singleton was stopped: this node leads no more");
+            info!(singleton = &*one.name, term, "a singleton was stopped: this node lost leadership");
         }
         one.set(SingletonState::Waiting);
     }
@@ -81,7 +81,7 @@ async fn in_term(
             backoff.reset();
         }
         let pause = backoff.next_pause();
-        warn!(singleton = &*one.name, %error, ?pause, "a singleton failed, starting it again");
+        warn!(singleton = &*one.name, %error, ?pause, "a singleton failed; restarting it");
         one.failed(&error.to_string());
         sleep(pause).await;
     }
@@ -103,7 +103,7 @@ async fn run(
     fence: Fence,
     attempt: u32,
 ) -> Result<(), BoxError> {
-    info!(singleton = &*one.name, %fence, attempt, "a singleton starts");
+    info!(singleton = &*one.name, %fence, attempt, "starting a singleton");
     let cx = SingletonContext { node: node.clone(), name: one.name.clone(), fence, attempt };
     let run = AssertUnwindSafe(async { task.run(cx).await }).catch_unwind();
     run.await.unwrap_or_else(|panic| Err(panic_text(&*panic).into()))

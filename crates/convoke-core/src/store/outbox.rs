@@ -46,7 +46,7 @@ pub trait OutboxStore: Send + Sync + 'static {
     fn check(&self, writes: &Writes, routing: RoutingKey<'_>) -> Result<(), StoreError> {
         let _ = (writes, routing);
         Err(StoreError::refused(
-            "the stores of this node take no such writes: give the app the stores that they are for, with `.stores(..)`",
+            "this node's stores do not support these writes: pass the matching stores to `.stores(..)`",
         ))
     }
     /// Atomically stores an outcome or checkpoint, the rows and the writes.

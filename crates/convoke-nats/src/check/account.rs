@@ -62,7 +62,7 @@ pub(super) fn examine(account: &AccountInfo, missing: &[Value], config: &Config)
         Some(tier) => (tier, 1), // a tier's limits are for messages, however often they are stored
         None => {
             findings.push(
-                Finding::error("account", format!("it has no room for streams with {copies} copies"))
+                Finding::error("account", format!("it does not allow streams with {copies} replicas"))
                     .expected(format!("the tier R{copies}"))
                     .remedy("have the operator add it to the account, or choose another profile"),
             );
@@ -86,9 +86,9 @@ fn level(level: u64) -> Finding {
     if level >= API_LEVEL_MIN {
         return Finding::fine("nats", format!("JetStream is on, API level {level}"));
     }
-    Finding::error("nats", format!("JetStream has the API level {level}"))
+    Finding::error("nats", format!("JetStream has API level {level}"))
         .expected(format!("{API_LEVEL_MIN} or higher"))
-        .remedy("update every NATS server to 2.12.3 or later: commands that wait for their time need it")
+        .remedy("update every NATS server to 2.12.3 or later: delayed commands need it")
 }
 
 fn bytes_max(declaration: &Value) -> Option<u64> {
@@ -102,8 +102,8 @@ fn storage(tier: &AccountTier, missing: &[Value], copies: usize) -> Option<Findi
     let needed = missing.iter().filter_map(bytes_max).sum::<u64>().saturating_mul(copies);
     if needed > limit.saturating_sub(taken) {
         return Some(
-            Finding::error("account", format!("{taken} of {limit} bytes of storage are taken"))
-                .expected(format!("{needed} more, for the streams that are still to be declared"))
+            Finding::error("account", format!("{taken} of {limit} bytes of storage are reserved"))
+                .expected(format!("{needed} more, for the streams that are not created yet"))
                 .remedy("raise the account's limit, or lower the `.._bytes_max` of the configuration"),
         );
     }
@@ -111,7 +111,7 @@ fn storage(tier: &AccountTier, missing: &[Value], copies: usize) -> Option<Findi
     (limit > 0 && tier.storage / 9 >= limit / 10).then(|| {
         Finding::warning("account", format!("{} of {limit} bytes of storage are used", tier.storage))
             .expected("below 90 %")
-            .remedy("raise the account's limit before it is reached; then nothing is stored any more")
+            .remedy("raise the account's limit; once it is reached, writes fail")
     })
 }
 
@@ -121,7 +121,7 @@ fn streams(tier: &AccountTier, missing: &[Value]) -> Option<Finding> {
     (needed > limit).then(|| {
         Finding::error("account", format!("{} of {limit} streams exist", tier.streams))
             .expected(format!("room for {} more", missing.len()))
-            .remedy("raise the account's limit, or remove streams that nobody needs")
+            .remedy("raise the account's limit, or remove unused streams")
     })
 }
 
@@ -131,15 +131,15 @@ fn stream_size(tier: &AccountTier, missing: &[Value]) -> Vec<Finding> {
     let too_large = missing.iter().filter_map(|declaration| {
         let (bytes, limit) = (bytes_max(declaration)?, limit?);
         (bytes > limit).then(|| {
-            Finding::error("account", format!("a stream may have {limit} bytes"))
-                .expected(format!("{bytes}, as {} is declared", name(declaration)))
+            Finding::error("account", format!("a stream is limited to {limit} bytes"))
+                .expected(format!("{bytes}, as configured for {}", name(declaration)))
                 .remedy("raise the account's limit, or lower its `.._bytes_max` in the configuration")
         })
     });
     let unbounded = |declaration: &&Value| tier.limits.max_bytes_required && bytes_max(declaration).is_none();
     let unbounded = missing.iter().filter(unbounded).map(|declaration| {
-        Finding::error("account", "every stream must have a size")
-            .expected(format!("that {} may have none", name(declaration)))
+        Finding::error("account", "the account requires a size limit on every stream")
+            .expected(format!("no size limit for {}", name(declaration)))
             .remedy("have the operator lift `max_bytes_required`")
     });
     too_large.chain(unbounded).collect()
@@ -178,8 +178,16 @@ mod tests {
         check(&account(json!({"max_storage": 1500})), &ha, &[(Severity::Error, "3000 more")]);
         check(&account(json!({"max_storage": 1499})), &fast, &[(Severity::Error, "1000 more")]);
         check(&account(json!({"max_streams": 3})), &fast, &[(Severity::Error, "2 of 3 streams")]);
-        check(&account(json!({"storage_max_stream_bytes": 999})), &fast, &[(Severity::Error, "as E is")]);
-        check(&account(json!({"max_bytes_required": true})), &fast, &[(Severity::Error, "that S may")]);
+        check(
+            &account(json!({"storage_max_stream_bytes": 999})),
+            &fast,
+            &[(Severity::Error, "as configured for E")],
+        );
+        check(
+            &account(json!({"max_bytes_required": true})),
+            &fast,
+            &[(Severity::Error, "no size limit for S")],
+        );
     }
 
     #[test]

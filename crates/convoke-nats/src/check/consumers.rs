@@ -75,10 +75,11 @@ fn compare(stream: &str, known: &KnownConsumer, config: &Config) -> Vec<Finding>
             Finding::error(format!("consumer {shown} of {stream}"), format!("{} is {}", field.name, field.actual))
                 .expected(field.declared)
                 .remedy(match name.contains('=') {
-                    true => "correct the configuration, or restart the nodes that read it: each start makes it anew".to_owned(),
+                    true => "correct the configuration, or restart the nodes that read it, which recreates \
+                        it".to_owned(),
                     false => format!(
-                        "correct the configuration, or remove it with `nats consumer rm {stream} {shown}` and accept \
-                         that its place is lost"
+                        "correct the configuration, or remove it with `nats consumer rm {stream} {shown}`, which loses \
+                         its position"
                     ),
                 })
         })

@@ -17,7 +17,7 @@ pub(super) fn version(version: &str) -> Finding {
     }
     Finding::error("nats", format!("the server is version {version}"))
         .expected("2.12.3 or later")
-        .remedy("update it; earlier ones lose what they confirmed")
+        .remedy("upgrade it; earlier versions can lose acknowledged writes")
 }
 
 fn is_new_enough(version: &str) -> bool {
@@ -33,7 +33,7 @@ pub(super) fn max_payload(bytes: usize, config: &Config) -> Option<Finding> {
     (!fits).then(|| {
         Finding::warning("nats", format!("max_payload is {bytes} bytes"))
             .expected(format!("{largest} bytes, as `event_bytes_max` and `job_bytes_max` allow"))
-            .remedy("raise it at the server, or lower those two; larger messages are refused")
+            .remedy("raise it on the server, or lower those two settings; larger messages are rejected")
     })
 }
 
@@ -44,7 +44,7 @@ pub(super) fn clustered(cluster: Option<&str>, config: &Config) -> Option<Findin
         Some(name) if !name.is_empty() => Some(Finding::fine("nats", format!("in the cluster {name}"))),
         _ if copies > 1 => Some(
             Finding::error("nats", "the server is not part of a cluster")
-                .expected(format!("a cluster of {copies} or more, for {copies} copies"))
+                .expected(format!("a cluster of {copies} or more servers, for {copies} replicas"))
                 .remedy("connect to a cluster, or choose the profile `fast`"),
         ),
         _ => None,
@@ -54,18 +54,18 @@ pub(super) fn clustered(cluster: Option<&str>, config: &Config) -> Option<Findin
 /// No client can see how often the server writes to its disk: the operator says so.
 pub(super) fn fsync(config: &Config) -> Finding {
     if config.fsync_confirmed {
-        return Finding::fine("nats", "sync_interval: always, as the configuration says");
+        return Finding::fine("nats", "sync_interval: always, according to the configuration");
     }
     let unseen = "sync_interval cannot be seen by a client";
     match config.profile {
         Profile::Fast => Finding::fine("nats", format!("{unseen}; `fast` accepts its default of 2 min")),
         Profile::Ha => Finding::warning("nats", unseen).expected("known").remedy(
-            "a power failure of all servers at once may lose what was confirmed in the last 2 min; set \
-                 `sync_interval: always` at every server, then `fsync_confirmed = true` here",
+            "if all servers lose power together, writes acknowledged in the last 2 min may be lost; set \
+             `sync_interval: always` on every server, then `fsync_confirmed = true` here",
         ),
         Profile::Strict => Finding::error("nats", unseen).expected("always, and confirmed").remedy(
-            "set `jetstream { sync_interval: always }` at every server, then `fsync_confirmed = true` in the \
-                 NATS configuration",
+            "set `jetstream { sync_interval: always }` on every server, then `fsync_confirmed = true` in the NATS \
+             configuration",
         ),
     }
 }

@@ -20,7 +20,8 @@ pub(super) fn examine(declared: &Value, stream: &StreamInfo) -> Vec<Finding> {
             Finding::error(about(name), format!("{} is {}", field.name, field.actual))
                 .expected(field.declared)
                 .remedy(format!(
-                    "correct the configuration, or change the stream with `nats stream edit {name}`; nodes never do"
+                    "correct the configuration, or change the stream with `nats stream edit {name}`; nodes never \
+                     change it"
                 ))
         })
         .collect();
@@ -28,7 +29,7 @@ pub(super) fn examine(declared: &Value, stream: &StreamInfo) -> Vec<Finding> {
     if findings.is_empty() {
         let (messages, bytes) = (stream.state.messages, stream.state.bytes);
         let copies = stream.config["num_replicas"].as_u64().unwrap_or(1);
-        let copies = if copies == 1 { "1 copy".to_owned() } else { format!("{copies} copies") };
+        let copies = if copies == 1 { "1 replica".to_owned() } else { format!("{copies} replicas") };
         findings.push(Finding::fine(
             about(name),
             format!("as declared, {copies}, {messages} messages, {bytes} bytes"),
@@ -45,14 +46,14 @@ pub(crate) fn of_stream(declared: &Value, stream: &StreamInfo) -> Vec<Finding> {
 
 /// The finding about a stream that is not there: that is how a namespace begins.
 pub(super) fn missing(name: &str) -> Finding {
-    Finding::fine(about(name), "not declared yet: the first node that needs it does")
+    Finding::fine(about(name), "not created yet: the first node that needs it creates it")
 }
 
 /// The finding about a server that did not say.
 pub(super) fn silent(name: &str, why: &str) -> Finding {
-    Finding::error(about(name), format!("it does not answer ({why})"))
-        .expected("an answer of its leader")
-        .remedy("start the servers that are away; without a majority nothing is stored")
+    Finding::error(about(name), format!("it is not responding ({why})"))
+        .expected("a response from its leader")
+        .remedy("start the servers that are down; without a majority nothing is stored")
 }
 
 fn about(name: &str) -> String {
@@ -65,16 +66,16 @@ fn copies(name: &str, stream: &StreamInfo) -> Option<Finding> {
     if leaderless {
         return Some(
             Finding::error(about(name), "it has no leader")
-                .expected("one of its servers leads it")
-                .remedy("start the servers that are away; without a majority nothing is stored"),
+                .expected("an elected leader")
+                .remedy("start the servers that are down; without a majority nothing is stored"),
         );
     }
     let behind = |replica: &&StreamReplica| replica.offline || !replica.current || replica.lag > LAG_MAX;
     let behind: Vec<_> = cluster.replicas.iter().filter(behind).map(|replica| &*replica.name).collect();
     (!behind.is_empty()).then(|| {
-        Finding::warning(about(name), format!("copies away or behind: {}", behind.join(", ")))
-            .expected("all copies current")
-            .remedy("look at those servers; another failure may stop the stream")
+        Finding::warning(about(name), format!("replicas offline or lagging: {}", behind.join(", ")))
+            .expected("all replicas current")
+            .remedy("check those servers; another failure may stop the stream")
     })
 }
 
@@ -89,15 +90,15 @@ fn fill(name: &str, declared: &Value, stream: &StreamInfo) -> Option<Finding> {
             return None;
         }
         let then = if refuses {
-            "then nothing more is stored"
+            "at the limit, new messages are rejected"
         } else {
-            "then the oldest make room before their time"
+            "at the limit, the oldest messages are dropped early"
         };
         let found = format!("{used} of {most} {unit} are used");
         Some(
             Finding::new(Severity::Warning, about(name), found)
                 .expected(format!("below {tenths}0 %"))
-                .remedy(format!("raise its limit in the configuration and at the server; {then}")),
+                .remedy(format!("raise its limit in the configuration and on the server; {then}")),
         )
     })
 }
@@ -137,7 +138,7 @@ mod tests {
         let state = json!({"last_seq": 0, "messages": 0, "bytes": 0});
         check(
             &stream(config, state.clone(), Value::Null),
-            &[(Severity::Error, "max_age is 8ns, expected is 7ns"), (Severity::Error, "max_bytes is 900")],
+            &[(Severity::Error, "max_age is 8ns, expected 7ns"), (Severity::Error, "max_bytes is 900")],
         );
         check(&stream(declared(), state, Value::Null), &[(Severity::Fine, "as declared")]);
     }
@@ -151,9 +152,9 @@ mod tests {
             &[(Severity::Fine, "")],
         );
         let away = json!({"leader": "a", "replicas": [{"name": "b", "current": false, "offline": true}]});
-        check(&with(away), &[(Severity::Warning, "copies away or behind: b")]);
+        check(&with(away), &[(Severity::Warning, "replicas offline or lagging: b")]);
         let slow = json!({"leader": "a", "replicas": [{"name": "b", "current": true, "lag": 5000}]});
-        check(&with(slow), &[(Severity::Warning, "behind: b")]);
+        check(&with(slow), &[(Severity::Warning, "lagging: b")]);
         check(&with(json!({"replicas": []})), &[(Severity::Error, "no leader")]);
     }
 
@@ -162,6 +163,6 @@ mod tests {
         let full =
             |bytes| stream(declared(), json!({"last_seq": 9, "messages": 9, "bytes": bytes}), Value::Null);
         check(&full(799), &[(Severity::Fine, "")]);
-        check(&full(800), &[(Severity::Warning, "800 of 1000 bytes are used, expected is below 80 %")]);
+        check(&full(800), &[(Severity::Warning, "800 of 1000 bytes are used, expected below 80 %")]);
     }
 }

@@ -83,6 +83,6 @@ impl EventSubscription {
 
 fn not_allowed(subject: &str) -> Error {
     Error::refused(format!(
-        "the NATS user may not subscribe to {subject}: this takes a right that services do not have"
+        "the NATS user may not subscribe to {subject}: this needs a permission that services do not have"
     ))
 }

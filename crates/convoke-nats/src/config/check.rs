@@ -22,13 +22,13 @@ impl Config {
         let mut words = self.inbox_prefix.split('.');
         if words.next() != Some("_INBOX") || !words.all(crate::subjects::is_word) {
             return Err(Error::config(format!(
-                "the inbox prefix {:?} is none: use `_INBOX`, or words of letters, digits, `-` and `_` behind it, as in \
-                 `_INBOX.convoke.orders`",
+                "the inbox prefix {:?} is invalid: use `_INBOX`, optionally followed by words of letters, digits, `-` \
+                 and `_`, as in `_INBOX.convoke.orders`",
                 self.inbox_prefix
             )));
         }
         if self.urls.is_empty() {
-            return Err(Error::config("no NATS address is given: name one such as nats://127.0.0.1:4222"));
+            return Err(Error::config("no NATS address is set: use one such as nats://127.0.0.1:4222"));
         }
         self.urls.iter().map(|url| parse(url)).collect()
     }
@@ -67,8 +67,8 @@ impl Config {
             return Ok(());
         }
         Err(Error::config(format!(
-            "the profile `{profile}` needs {needed} copies, and `replicas` of the NATS configuration is {copies}: leave \
-             `replicas` out, or choose the profile `fast`"
+            "the profile `{profile}` needs {needed} replicas, but `replicas` of the NATS configuration is {copies}: \
+             leave `replicas` out, or choose the profile `fast`"
         )))
     }
 
@@ -172,7 +172,7 @@ fn authenticate(options: ConnectOptions, auth: &Auth) -> Result<ConnectOptions, 
             let text = read(path, "credentials file")?;
             options.credentials(&text).map_err(|err| {
                 Error::config(format!(
-                    "the credentials file {} holds no JWT with its seed: {err}",
+                    "the credentials file {} does not contain a JWT and its seed: {err}",
                     path.display()
                 ))
             })?
@@ -201,7 +201,7 @@ fn protect(options: ConnectOptions, tls: &Tls) -> Result<ConnectOptions, Error> 
 fn pem(path: &Path, what: &str, label: &str) -> Result<(), Error> {
     let text = read(path, what)?;
     if !text.contains(&format!("{label}-----")) {
-        return Err(Error::config(format!("the {what} {} holds no PEM section {label}", path.display())));
+        return Err(Error::config(format!("the {what} {} has no PEM section {label}", path.display())));
     }
     Ok(())
 }
@@ -261,7 +261,7 @@ mod tests {
         assert!(refused(&Config::default().shared_in_flight_max(0)).contains("shared_in_flight_max"));
         assert!(refused(&Config::default().replicas(2)).contains("replicas"));
         let text = refused(&Config::default().profile(convoke_core::Profile::Ha).replicas(1));
-        assert!(text.contains("`ha` needs 3 copies") && text.contains("is 1"), "{text}");
+        assert!(text.contains("`ha` needs 3 replicas") && text.contains("is 1"), "{text}");
         for prefix in ["", "answers", "_INBOX.a b", "_INBOX."] {
             assert!(refused(&Config::default().inbox_prefix(prefix)).contains("inbox prefix"), "{prefix:?}");
         }

@@ -74,7 +74,11 @@ impl EventSettlement {
     /// Leaves the message to be delivered again after the ack wait, not at once, because what went wrong may go wrong
     /// again.
     pub(super) fn failed(self, why: &str) {
-        tracing::error!(sequence = self.sequence, why, "an event was not settled and is delivered again");
+        tracing::error!(
+            sequence = self.sequence,
+            why,
+            "an event was not acknowledged and will be redelivered"
+        );
         if self.in_order {
             return self.flight.break_off(self.sequence);
         }

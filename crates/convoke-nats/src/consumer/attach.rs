@@ -148,7 +148,7 @@ impl EventConsumer {
         if !differences.is_empty() {
             return Err(Error::refused(format!(
                 "the consumer {} of the stream {stream} differs from what this node declares: {}. Correct the \
-                 configuration, or remove it with `nats consumer rm {stream} {}` and accept that its place is lost",
+                 configuration, or remove it with `nats consumer rm {stream} {}`, which loses its position",
                 self.name,
                 differences.join("; "),
                 self.name
@@ -218,7 +218,7 @@ impl EventConsumer {
             self.server.health.recheck();
             return Error::unavailable(format!("the stream {} is gone", self.names.stream(self.source)));
         }
-        let text = format!("the consumer {} cannot be declared: {error}", self.name);
+        let text = format!("failed to create the consumer {}: {error}", self.name);
         if error.is_temporary() { Error::unavailable(text) } else { Error::refused(text) }
     }
 }

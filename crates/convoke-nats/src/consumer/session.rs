@@ -79,7 +79,7 @@ impl EventConsumer {
     ) -> SessionEnd {
         let client = self.server.link.client();
         let Ok(Ok(subscriber)) = timeout(ROOM_WAIT, client.subscribe(attached.inbox.clone())).await else {
-            return SessionEnd::Lost("the connection takes no more".into());
+            return SessionEnd::Lost("the connection's send buffer is full".into());
         };
         let mut session = self.begin(attached);
         let end = self.read(subscriber, &mut session, cursor).await;
@@ -151,7 +151,7 @@ impl EventConsumer {
                     }
                     self.look_up(session, cursor);
                     if session.silence.lasts(Instant::now()) && session.pull.outstanding() > 0 {
-                        return SessionEnd::Lost("the server is silent".into());
+                        return SessionEnd::Lost("the server is not responding".into());
                     }
                 }
             }
@@ -257,19 +257,21 @@ impl EventConsumer {
             StatusCode::NOT_FOUND | StatusCode::TIMEOUT => session.pull.ended(unsent(&message)),
             StatusCode::REQUEST_TERMINATED if is_complete(&message) => session.pull.ended(unsent(&message)),
             StatusCode::REQUEST_TERMINATED => {
-                let why = message.description.as_deref().unwrap_or("it does not say why");
+                let why = message.description.as_deref().unwrap_or("no reason given");
                 if why.starts_with("Exceeded") {
                     let sentence = format!(
-                        "the consumer {} gets no events ({why}): raise the server's limit",
+                        "the consumer {} receives no events ({why}): raise the server's limit",
                         self.name
                     );
                     self.server.link.troubles().tell(IncidentKind::PullRefused, sentence);
                 }
                 return Some(SessionEnd::Lost(format!("the server ended it: {why}").into()));
             }
-            StatusCode::NO_RESPONDERS => return Some(SessionEnd::Lost("the server does not have it".into())),
+            StatusCode::NO_RESPONDERS => {
+                return Some(SessionEnd::Lost("it does not exist on the server".into()));
+            }
             other => {
-                tracing::debug!(consumer = self.name, status = other.as_u16(), "a status of no meaning here")
+                tracing::debug!(consumer = self.name, status = other.as_u16(), "ignored an unexpected status")
             }
         }
         None

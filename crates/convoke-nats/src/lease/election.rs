@@ -110,7 +110,7 @@ impl LeaseElection {
         let standing = Arc::clone(&self.standing);
         if !standing.leaving.is_cancelled() {
             standing.begin(held);
-            tracing::info!(term = held.term, "this node leads");
+            tracing::info!(term = held.term, "this node became the leader");
         }
         loop {
             tokio::select! {
@@ -127,11 +127,11 @@ impl LeaseElection {
         standing.end();
         if standing.leaving.is_cancelled() {
             tokio::select! {
-                () = self.give_back(held.term) => tracing::info!(term = held.term, "leadership was given back"),
+                () = self.give_back(held.term) => tracing::info!(term = held.term, "leadership was released"),
                 () = sleep_until(held.until) => {} // others take it by themselves
             }
         } else {
-            tracing::warn!(term = held.term, "this node leads no more: its lease was not renewed in time");
+            tracing::warn!(term = held.term, "this node lost leadership: its lease was not renewed in time");
         }
         standing.over();
     }
@@ -191,7 +191,7 @@ impl LeaseElection {
     async fn read(&mut self) -> Result<(), Error> {
         let subject = self.names.lease_record();
         let read = timeout(self.answer_max(), self.records.latest(&subject)).await;
-        let read = read.unwrap_or_else(|_| Err(Error::unavailable("NATS does not answer")));
+        let read = read.unwrap_or_else(|_| Err(Error::unavailable("NATS is not responding")));
         let (revision, content) =
             self.answered(read).await?.map_or((0, Bytes::new()), |record| (record.revision, record.content));
         self.see(revision, &content);

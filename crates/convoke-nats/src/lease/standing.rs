@@ -121,12 +121,14 @@ impl LeaseStanding {
     pub(super) fn health(&self) -> CoordinatorHealth {
         let (leadership, trouble) = (self.leadership.borrow().clone(), self.trouble.lock().clone());
         match (leadership, trouble) {
-            (Leadership::NoLeader, None) => {
-                CoordinatorHealth::Down("no node leads: one will when the last lease is over".to_owned())
+            (Leadership::NoLeader, None) => CoordinatorHealth::Down(
+                "there is no leader: one is elected when the last lease expires".to_owned(),
+            ),
+            (Leadership::NoLeader, Some(why)) => {
+                CoordinatorHealth::Down(format!("there is no leader: {why}"))
             }
-            (Leadership::NoLeader, Some(why)) => CoordinatorHealth::Down(format!("no node leads: {why}")),
             (_, Some(why)) => CoordinatorHealth::Degraded(format!(
-                "who leads may lose its lease, which is not confirmed: {why}"
+                "failed to confirm the lease, so the leader may lose it: {why}"
             )),
             (_, None) => CoordinatorHealth::Up,
         }

@@ -120,7 +120,7 @@ impl GroupMembers {
     fn forget_the_gone(&self) {
         let gone = self.lock().gone(Instant::now());
         for member in &gone {
-            tracing::info!(member, "a node was not heard of and is taken for gone");
+            tracing::info!(member, "a node missed its heartbeats; assuming it is down");
         }
         if !gone.is_empty() {
             self.tell();

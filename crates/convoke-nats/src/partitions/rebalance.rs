@@ -196,7 +196,7 @@ impl PartitionRebalancer {
             if self.shared.server.link.is_connected()
                 && let Err(error) = self.reconcile(&mut news).await
             {
-                tracing::debug!(group = self.group, %error, "the partitions could not be assigned now");
+                tracing::debug!(group = self.group, %error, "failed to assign partitions");
             }
             if leave_by.is_some_and(|by| self.has_nothing() || Instant::now() > by) {
                 return self.members.leave(&self.group);
@@ -257,7 +257,7 @@ impl PartitionRebalancer {
                 if members.iter().any(|(member, takes)| *takes && *member != self.members.me) {
                     self.abstains_until = Some(Instant::now() + ABSTAINS);
                 }
-                "an event was handed back".to_owned()
+                "an event was nacked".to_owned()
             }
         };
         if self.again_at <= Instant::now() {
@@ -302,7 +302,7 @@ impl PartitionRebalancer {
             };
             drop(timeout(NEWS_MAX, told).await); // else it is read
         }
-        Err(Error::unavailable("others change it all the time"))
+        Err(Error::unavailable("other nodes keep changing the assignment"))
     }
 
     fn view(&self) -> MembersView {
@@ -330,7 +330,7 @@ impl PartitionRebalancer {
         read.filter(PartitionAssignment::is_whole).unwrap_or_else(|| {
             tracing::error!(
                 group = self.group,
-                "the record of its partitions cannot be read, it is written anew"
+                "failed to decode the group's partition record; rewriting it"
             );
             PartitionAssignment::new(self.names.clone(), first_generation())
         })

@@ -169,7 +169,7 @@ impl RecordBucket {
         ttl: Option<Duration>,
         deadline: Instant,
     ) -> Result<PutResult, StoreError> {
-        let full = || StoreError::unavailable("too many writes are not confirmed yet");
+        let full = || StoreError::unavailable("too many writes are waiting for acknowledgement");
         let _permit = match self.access.window.try_acquire() {
             Ok(permit) => permit,
             Err(_) => timeout_at(deadline, self.access.window.acquire())
@@ -283,7 +283,7 @@ impl RecordBucket {
         if let Some(wanted) = self.wanted.as_ref().filter(|_| !self.ready.load(Ordering::Acquire)) {
             timeout_at(deadline, Box::pin(self.declare(wanted)))
                 .await
-                .unwrap_or_else(|_| Err(StoreError::unavailable("JetStream did not answer in time")))
+                .unwrap_or_else(|_| Err(StoreError::unavailable("JetStream did not respond in time")))
                 .map_err(AnswerRefusal::Failed)?;
         }
         let until = deadline.min(Instant::now() + ATTEMPT_MAX);
@@ -294,7 +294,7 @@ impl RecordBucket {
                 TransportErrorKind::TooLarge | TransportErrorKind::Refused => StoreError::refused(error),
                 TransportErrorKind::NoHandler => {
                     self.ready.store(false, Ordering::Release);
-                    StoreError::unavailable(format!("nobody answers for the bucket {}", self.stream))
+                    StoreError::unavailable(format!("no server responds for the bucket {}", self.stream))
                 }
                 _ => StoreError::unavailable(error),
             })
@@ -325,10 +325,10 @@ impl RecordBucket {
             (true, true) => {
                 tracing::error!(
                     stream = self.stream,
-                    "the bucket was gone and is declared anew: what it held is lost"
+                    "the bucket was missing and has been recreated; its data is lost"
                 );
             }
-            (true, false) => tracing::info!(stream = self.stream, "the bucket was declared"),
+            (true, false) => tracing::info!(stream = self.stream, "created the bucket"),
             (false, _) => {}
         }
         *declared = true;
@@ -401,7 +401,7 @@ mod tests {
             put.expect_err("nobody is there").to_string()
         };
         let on_its_way = access.window.acquire().await.expect("a place");
-        assert!(put().await.contains("not confirmed yet"));
+        assert!(put().await.contains("waiting for acknowledgement"));
         drop(on_its_way);
         assert!(put().await.contains("cannot be reached"));
         assert_eq!(access.window.available_permits(), 1, "a failed write keeps no place");

@@ -68,7 +68,7 @@ impl IdempotencyStore for Stores {
         Box::pin(async move {
             let (len, max) = (outcome.answer.len(), StoredOutcome::BYTES_MAX);
             if len > max {
-                return Err(StoreError::refused(format!("an answer of {len} bytes is larger than {max}")));
+                return Err(StoreError::refused(format!("a reply of {len} bytes is larger than {max}")));
             }
             let end = |record: &StoredClaim| record.ended(&outcome);
             let changed = self.change(&key::claim(key)?, holder, retention, end).await?;
@@ -171,7 +171,7 @@ impl Stores {
         deadline: Instant,
     ) -> Result<Option<u64>, StoreError> {
         if Instant::now() >= deadline {
-            return Err(StoreError::unavailable("others kept writing the same record"));
+            return Err(StoreError::unavailable("too many concurrent writes to the same record"));
         }
         match self.inner.claims.put(name, record.encode(), expected, Some(ttl), deadline).await? {
             PutResult::Stored(revision) => Ok(Some(revision)),

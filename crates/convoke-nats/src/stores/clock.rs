@@ -31,7 +31,7 @@ impl ServerClock {
     pub(super) async fn now(&self, bucket: &RecordBucket, deadline: Instant) -> Result<i64, StoreError> {
         let mut reading = timeout_at(deadline, self.reading.lock())
             .await
-            .map_err(|_| StoreError::unavailable("the server's time was not told in time"))?;
+            .map_err(|_| StoreError::unavailable("timed out reading the server's time"))?;
         let known = match *reading {
             Some(known) if known.at.elapsed() <= READING_AGE_MAX => known,
             _ => {

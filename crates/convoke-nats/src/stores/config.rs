@@ -82,7 +82,7 @@ impl StoresConfig {
         let bytes = |bytes: u64| i64::try_from(bytes).is_ok_and(|bytes| bytes > 0);
         let rules = [
             ("namespace", subjects::is_word(&self.namespace), "1 to 64 letters, digits, `-` and `_`"),
-            ("timeout", !self.timeout.is_zero(), "longer than nothing"),
+            ("timeout", !self.timeout.is_zero(), "greater than zero"),
             ("window", (1..=Semaphore::MAX_PERMITS).contains(&self.window), "at least 1"),
             ("claims_bytes_max", bytes(self.claims_bytes_max), "at least 1"),
             ("inbox_bytes_max", bytes(self.inbox_bytes_max), "at least 1"),
@@ -90,9 +90,9 @@ impl StoresConfig {
         ];
         match rules.iter().find(|(_, holds, _)| !holds) {
             None => Ok(()),
-            Some((name, _, rule)) => {
-                Err(Error::config(format!("`{name}` of the stores cannot be used with NATS: it is {rule}")))
-            }
+            Some((name, _, rule)) => Err(Error::config(format!(
+                "`{name}` of the stores cannot be used with NATS: it must be {rule}"
+            ))),
         }
     }
 }

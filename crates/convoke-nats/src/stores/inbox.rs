@@ -128,7 +128,7 @@ fn written(writer: Uuid, replaced: u64, record: &[u8]) -> Bytes {
 
 fn read(entry: &BucketEntry) -> Result<Bytes, StoreError> {
     if entry.data.len() < HEAD_BYTES || entry.data[0] != VERSION {
-        return Err(StoreError::refused("a stored checkpoint is none of ours"));
+        return Err(StoreError::refused("a stored checkpoint has an unknown format"));
     }
     Ok(entry.data.slice(HEAD_BYTES..))
 }

@@ -15,7 +15,7 @@ const UUID_MARK: char = '=';
 /// scope.
 pub(super) fn claim(key: &ClaimKey) -> Result<String, StoreError> {
     if !(1..=KEY_BYTES_MAX).contains(&key.key.len()) || !key.key.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(StoreError::refused("an idempotency key has 1 to 255 visible ASCII characters"));
+        return Err(StoreError::refused("an idempotency key must have 1 to 255 visible ASCII characters"));
     }
     let mut name = escaped(&key.scope, 2 * key.key.len())?;
     name.push('.');
@@ -61,7 +61,7 @@ fn checked(name: String) -> Result<String, StoreError> {
     if (1..=NAME_BYTES_MAX).contains(&name.len()) {
         return Ok(name);
     }
-    Err(StoreError::refused(format!("a scope and key have 1 to {NAME_BYTES_MAX} characters in NATS")))
+    Err(StoreError::refused(format!("a scope and key must have 1 to {NAME_BYTES_MAX} characters in NATS")))
 }
 
 #[cfg(test)]

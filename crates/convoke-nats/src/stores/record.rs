@@ -48,7 +48,7 @@ impl TryFrom<u8> for StoredClaimState {
         [Self::Running, Self::Released, Self::Replied, Self::Rejected]
             .into_iter()
             .find(|state| u8::from(*state) == number)
-            .ok_or_else(|| format!("{number} is no state of a claim"))
+            .ok_or_else(|| format!("{number} is not a valid claim state"))
     }
 }
 
@@ -103,11 +103,11 @@ impl StoredClaim {
         bytes.into()
     }
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
-        let unreadable = |why: String| StoreError::refused(format!("a stored claim is none of ours: {why}"));
+        let unreadable = |why: String| StoreError::refused(format!("failed to decode a stored claim: {why}"));
         let record: Self = rmp_serde::from_slice(bytes).map_err(|error| unreadable(error.to_string()))?;
         match record.version {
             VERSION => Ok(record),
-            other => Err(unreadable(format!("its form is {other}, this version reads {VERSION}"))),
+            other => Err(unreadable(format!("its format is {other}, but this version reads {VERSION}"))),
         }
     }
 }
@@ -153,10 +153,15 @@ mod tests {
     fn what_we_did_not_write_is_told() {
         let later = StoredClaim { version: 2, ..record() };
         let text = StoredClaim::decode(&later.encode()).expect_err("of a later version").to_string();
-        assert!(text.contains("its form is 2"), "{text}");
+        assert!(text.contains("its format is 2"), "{text}");
         assert!(StoredClaim::decode(b"x").is_err());
         let mut odd = record().encode().to_vec();
         odd[2] = 9; // the state
-        assert!(StoredClaim::decode(&odd).expect_err("no state").to_string().contains("9 is no state"));
+        assert!(
+            StoredClaim::decode(&odd)
+                .expect_err("no state")
+                .to_string()
+                .contains("9 is not a valid claim state")
+        );
     }
 }

@@ -72,7 +72,7 @@ impl Transport {
         let asked = timeout_at(deadline, self.server.requests.api::<StreamInfo>(&verb, &Value::Null)).await;
         let unavailable = |text: String| TransportError::new(TransportErrorKind::Unavailable, text);
         // nothing was sent that could be stored
-        let asked = asked.map_err(|_| unavailable(format!("{name} did not answer in time")))?;
+        let asked = asked.map_err(|_| unavailable(format!("{name} did not respond in time")))?;
         let state = asked
             .map_err(|error| match self.unanswered(error) {
                 error if error.kind() == TransportErrorKind::Refused => error,
@@ -81,8 +81,8 @@ impl Transport {
             .state;
         if state.messages >= jobs.scheduled_max || state.bytes >= jobs.stream_bytes_max {
             let full = format!(
-                "{} commands wait for their time or for a node, with {} bytes: {name} is full. Raise `scheduled_max` or \
-                 `stream_bytes_max` of `jobs`",
+                "{} commands are delayed or waiting for a node, with {} bytes: {name} is full. Raise `scheduled_max` \
+                 or `stream_bytes_max` of `jobs`",
                 state.messages, state.bytes
             );
             self.server.link.troubles().tell(IncidentKind::NoRoom, &*full);
@@ -98,7 +98,7 @@ impl Transport {
         }
         match error {
             ApiError::Transport(error) if error.kind() == TransportErrorKind::NoHandler => {
-                TransportError::new(TransportErrorKind::Unavailable, "JetStream does not answer")
+                TransportError::new(TransportErrorKind::Unavailable, "JetStream is not responding")
             }
             ApiError::Transport(error) => error,
             answer if answer.is_temporary() => {
@@ -113,7 +113,7 @@ impl Transport {
 fn rfc3339(due: SystemTime) -> Result<String, TransportError> {
     let since = due.duration_since(UNIX_EPOCH).unwrap_or_default();
     let nanos = i64::try_from(since.as_nanos()).map_err(|_| {
-        TransportError::new(TransportErrorKind::Refused, "a command can be due until the year 2262")
+        TransportError::new(TransportErrorKind::Refused, "a command cannot be due after the year 2262")
     })?;
     let at = datetime::from_nanos(nanos.into())
         .map_err(|error| TransportError::new(TransportErrorKind::Refused, error))?;

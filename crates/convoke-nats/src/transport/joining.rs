@@ -73,7 +73,8 @@ impl Transport {
 
     async fn begin_serving(&self, member: RequestResponder) -> Result<(), TransportError> {
         let deadline = Instant::now() + JOIN_WAIT;
-        let busy = || TransportError::new(TransportErrorKind::Unavailable, "the connection takes no more");
+        let busy =
+            || TransportError::new(TransportErrorKind::Unavailable, "the connection's send buffer is full");
         let subscriber = timeout_at(deadline, member.join())
             .await
             .map_err(|_| busy())?
@@ -109,12 +110,16 @@ impl Transport {
             return Err(no_name(bad));
         }
         if spec.names.is_empty() {
-            return Err(TransportError::new(TransportErrorKind::Refused, "a consumer of nothing"));
+            return Err(TransportError::new(
+                TransportErrorKind::Refused,
+                "a consumer needs at least one message name",
+            ));
         }
         let name = names.consumer(&spec.subscription, &self.instance)?;
         let running = (spec.subscription == Subscription::Jobs, name.clone());
         if !self.consumers.lock().insert(running) {
-            let text = format!("the consumer {name} runs already: give one specification with all names");
+            let text =
+                format!("the consumer {name} is already running: give one specification with all names");
             return Err(TransportError::new(TransportErrorKind::Refused, text));
         }
         let mut attached = Vec::new();

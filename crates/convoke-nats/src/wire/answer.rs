@@ -67,7 +67,7 @@ pub(crate) fn read(message: Message) -> Response {
         Some("rejected-replayed") => Response::Rejected { payload, replayed: true },
         Some("failed") => Response::Failed(read_failed(codec, &message.payload)),
         Some(other) => Response::Failed(DeliveryError::fault(format!(
-            "an answer of an unknown kind: {:?}",
+            "unknown kind of reply: {:?}",
             super::shown(other)
         ))),
     }
@@ -76,7 +76,7 @@ pub(crate) fn read(message: Message) -> Response {
 fn read_failed(codec: Codec, payload: &[u8]) -> DeliveryError {
     match codec.decode::<WireFailure>(payload, &Limits::default()) {
         Ok(wire) => DeliveryError::from_wire(wire),
-        Err(err) => DeliveryError::fault(format!("a failure that cannot be read: {err}")),
+        Err(err) => DeliveryError::fault(format!("failed to decode an error reply: {err}")),
     }
 }
 

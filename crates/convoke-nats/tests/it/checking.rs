@@ -41,13 +41,13 @@ async fn a_fresh_server_is_fine_and_a_look_changes_nothing() {
     for _ in 0..2 {
         let found = findings(&config(&server.url())).await;
         assert!(found.iter().all(|finding| finding.severity == Severity::Fine), "{found:?}");
-        let missing = found.iter().filter(|finding| finding.found.starts_with("not declared yet")).count();
+        let missing = found.iter().filter(|finding| finding.found.starts_with("not created yet")).count();
         assert_eq!(missing, 11, "{found:?}");
     }
     drop(node(&server.url(), "n1").await);
     let found = findings(&config(&server.url())).await;
     let events = found.iter().find(|finding| finding.about == "stream CONVOKE_EVENTS").expect("it is told");
-    assert!(events.found.starts_with("as declared, 1 copy"), "{events}");
+    assert!(events.found.starts_with("as declared, 1 replica"), "{events}");
 }
 
 #[tokio::test]
@@ -123,7 +123,7 @@ async fn a_server_that_is_away_or_refuses_us_is_told_within_five_seconds() {
     server.pause();
     let error = failed(config(&server.url())).await;
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-    assert!(error.to_string().contains("does not answer"), "{error}");
+    assert!(error.to_string().contains("did not respond"), "{error}");
     server.kill();
     let error = failed(config(&server.url())).await;
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
@@ -187,7 +187,7 @@ async fn a_profile_declares_its_copies_and_decides_what_ends_the_start() {
         // while the others choose a leader, there is no answer
         let found = check(&away, &StoresConfig::default()).await.map_err(|error| vec![error.to_string()])?;
         let found: Vec<_> = found.iter().map(ToString::to_string).collect();
-        let told = found.iter().any(|finding| finding.contains("copies away or behind"));
+        let told = found.iter().any(|finding| finding.contains("replicas offline or lagging"));
         if told { Ok(()) } else { Err(found) }
     })
     .await;

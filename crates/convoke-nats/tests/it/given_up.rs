@@ -93,7 +93,7 @@ async fn what_ends_every_node_that_takes_it_becomes_one_dead_letter_and_the_rest
     for StoredDeadLetter { letter, service, .. } in &found {
         assert_eq!((text(&letter.message.payload).as_str(), service.as_str()), ("poison", "orders"));
         assert_eq!(letter.attempts, DELIVERIES_MAX);
-        assert!(letter.errors[0].contains("delivered 3 times and never settled"), "{:?}", letter.errors);
+        assert!(letter.errors[0].contains("delivered 3 times and never acknowledged"), "{:?}", letter.errors);
     }
     empty(&server, &["CONVOKE_JOBS", "CONVOKE_SCHEDULE", "CONVOKE_MAX_DELIVER"]).await;
     for recorder in &seen {

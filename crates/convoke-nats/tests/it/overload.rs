@@ -167,7 +167,7 @@ async fn a_node_that_stood_still_refuses_what_its_callers_gave_up() {
     assert_eq!(*seen.lock().expect("not poisoned"), ["block", "patient"], "no work for nobody");
     eventually("it says that it stood still", || async {
         let counters = member.counters();
-        let told = member.warnings().iter().any(|warning| warning.contains("stood still"));
+        let told = member.warnings().iter().any(|warning| warning.contains("the process stalled"));
         if counters.stalls >= 1 && counters.stale_requests == 5 && told { Ok(()) } else { Err(counters) }
     })
     .await;

@@ -226,7 +226,7 @@ async fn users_and_passwords() {
     opens(as_user("ann", "secret")).await;
     for wrong in [as_user("ann", "guess"), config(&server.url())] {
         let text = refusal(wrong).await;
-        assert!(text.contains("refused the credentials"), "{text}");
+        assert!(text.contains("rejected the credentials"), "{text}");
     }
 }
 

@@ -60,9 +60,9 @@ impl CheckedServer<'_> {
             Some(number) if number < VERSION_MIN => self
                 .found(Severity::Error, format!("this is version {version}"))
                 .expected(MIN)
-                .remedy("update it"),
+                .remedy("upgrade it"),
             Some(_) => self.found(Severity::Fine, format!("version {version}")),
-            None => self.found(Severity::Warning, "the server does not tell its version").expected(MIN),
+            None => self.found(Severity::Warning, "the server does not report its version").expected(MIN),
         }
     }
 
@@ -86,7 +86,7 @@ impl CheckedServer<'_> {
         (self.field("role") == "slave" && !self.cluster).then(|| {
             self.found(Severity::Error, "the server is a replica")
                 .expected("the primary")
-                .remedy("name the primary: a replica takes no writes")
+                .remedy("connect to the primary: a replica is read-only")
         })
     }
 
@@ -110,7 +110,7 @@ impl CheckedServer<'_> {
                 return Some(
                     self.found(self.profile.refuses_from(Profile::Ha), "appendonly is no")
                         .expected("yes")
-                        .remedy("a restart of Redis forgets what was done; set appendonly yes"),
+                        .remedy("a restart of Redis loses idempotency records; set appendonly yes"),
                 );
             }
             _ => {}
@@ -126,7 +126,7 @@ impl CheckedServer<'_> {
             (Profile::Strict, _) => self
                 .found(Severity::Error, found)
                 .expected("always")
-                .remedy("a power failure loses what was confirmed last; set appendfsync always"),
+                .remedy("a power failure loses the last acknowledged writes; set appendfsync always"),
             (Profile::Ha, _) => self
                 .found(Severity::Warning, found)
                 .expected("everysec or always")
@@ -136,9 +136,9 @@ impl CheckedServer<'_> {
 
     /// Hosted servers often refuse `CONFIG`: then the operator says how it is.
     fn unseen_fsync(&self) -> Finding {
-        let unseen = "appendonly is yes, appendfsync cannot be seen: CONFIG GET is not allowed to this user";
+        let unseen = "appendonly is yes, appendfsync cannot be seen: this user may not run CONFIG GET";
         if self.fsync_confirmed {
-            return self.found(Severity::Fine, "appendfsync is always, as the configuration says");
+            return self.found(Severity::Fine, "appendfsync is always, according to the configuration");
         }
         let severity = match self.profile {
             Profile::Fast => return self.found(Severity::Fine, unseen),
@@ -160,7 +160,7 @@ impl CheckedServer<'_> {
                     format!("{name} is {}", self.field(name)),
                 )
                 .expected("ok")
-                .remedy("look at the Redis server's log and its disk; it may refuse writes")
+                .remedy("check the Redis server's log and its disk; it may reject writes")
             })
             .collect()
     }
@@ -171,7 +171,7 @@ impl CheckedServer<'_> {
         (used / 9 >= most / 10).then(|| {
             self.found(Severity::Warning, format!("{used} of {most} bytes of memory are used"))
                 .expected("below 90 %")
-                .remedy("raise maxmemory before it is reached; then commands are refused")
+                .remedy("raise maxmemory; once it is reached, commands are rejected")
         })
     }
 
@@ -181,7 +181,7 @@ impl CheckedServer<'_> {
             findings.push(
                 self.found(Severity::Warning, "there is no replica")
                     .expected("one or more")
-                    .remedy("what this server knows is away while it is away"),
+                    .remedy("add a replica; without one, the data is unavailable while this server is down"),
             );
             return findings;
         }
@@ -189,7 +189,7 @@ impl CheckedServer<'_> {
         if least.is_some_and(|least| least == "0") {
             findings.push(
                 self.found(Severity::Warning, "min-replicas-to-write is 0").expected("1 or more").remedy(
-                    "a primary that is cut off goes on and loses what it confirmed; set min-replicas-to-write 1",
+                    "a partitioned primary keeps acknowledging writes that are then lost; set min-replicas-to-write 1",
                 ),
             );
         }
@@ -213,10 +213,10 @@ impl CheckedServer<'_> {
                     let (ip, port) = (part("ip").unwrap_or("?"), part("port").unwrap_or("?"));
                     self.found(
                         Severity::Warning,
-                        format!("the replica {ip}:{port} is {lag} s behind or away"),
+                        format!("the replica {ip}:{port} is {lag} s behind or offline"),
                     )
-                    .expected(format!("online, and heard of within {REPLICA_LAG_MAX} s"))
-                    .remedy("look at that server; a fail-over to it loses what it does not have")
+                    .expected(format!("online, with a lag of at most {REPLICA_LAG_MAX} s"))
+                    .remedy("check that server; a failover to it loses the writes it is missing")
                 })
             })
             .collect()
@@ -272,18 +272,22 @@ mod tests {
     #[test]
     fn what_no_profile_accepts() {
         let always = Some("always");
-        check(complaints("7.0.15", "6.2.14", always, false), [Error; 3], "version 6.2.14, expected is 7.0");
+        check(complaints("7.0.15", "6.2.14", always, false), [Error; 3], "version 6.2.14, expected 7.0");
         check(complaints("standalone", "cluster", always, false), [Error; 3], "set `cluster`");
         check(complaints("", "", always, true), [Error; 3], "not part of one");
         check(complaints("role:master", "role:slave", always, false), [Error; 3], "a replica");
-        check(complaints("redis_version", "other", always, false), [Warning; 3], "does not tell its version");
+        check(
+            complaints("redis_version", "other", always, false),
+            [Warning; 3],
+            "does not report its version",
+        );
     }
 
     #[test]
     fn what_a_stronger_profile_refuses() {
         let always = Some("always");
         let lru = complaints("noeviction", "allkeys-lru", always, false);
-        check(lru, [Warning, Error, Error], "maxmemory-policy is allkeys-lru, expected is noeviction");
+        check(lru, [Warning, Error, Error], "maxmemory-policy is allkeys-lru, expected noeviction");
         check(
             complaints("aof_enabled:1", "aof_enabled:0", always, false),
             [Warning, Error, Error],

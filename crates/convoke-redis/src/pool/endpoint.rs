@@ -131,7 +131,9 @@ fn node(url: &str) -> Result<ConnectionInfo, Error> {
     };
     let info = url.into_connection_info().map_err(|_| malformed())?;
     if matches!(info.addr(), ConnectionAddr::TcpTls { insecure: true, .. }) {
-        return Err(Error::invalid("redis: #insecure is not supported; give the authority with tls_ca"));
+        return Err(Error::invalid(
+            "redis: #insecure is not supported; set the certificate authority with tls_ca",
+        ));
     }
     let redis = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP3);
     let redis = redis.set_lib_name("convoke", env!("CARGO_PKG_VERSION"));

@@ -264,11 +264,11 @@ async fn a_number_is_changed_within_its_bounds_and_what_cannot_be_written_change
     let made = stores.commit(&outbox, Recording { record, rows: &[], writes: &writes }).await;
     assert_eq!(made.expect("redis answers"), Committed::Conflict);
     for (wrong, why) in [
-        (Commit::new().hash_set("n", &[("x", b"1")]), "holds something"),
-        (Commit::new().set("z", "b").hash_set("z", &[("x", b"1")]), "holds something"),
-        (Commit::new().set("z", "b").add("z", 1), "holds something"),
-        (Commit::new().add("text", 1), "holds something"), // `07` is no number to Redis
-        (Commit::new().add("n", 1 << 53), "holds something"),
+        (Commit::new().hash_set("n", &[("x", b"1")]), "holds a value"),
+        (Commit::new().set("z", "b").hash_set("z", &[("x", b"1")]), "holds a value"),
+        (Commit::new().set("z", "b").add("z", 1), "holds a value"),
+        (Commit::new().add("text", 1), "holds a value"), // `07` is no number to Redis
+        (Commit::new().add("n", 1 << 53), "holds a value"),
         (Commit::new().set_add("set", "m"), "allow `+sadd`"),
     ] {
         let writes = [Writes::new(Commit::new().set("x", "y").add("n", 1)), Writes::new(wrong)];

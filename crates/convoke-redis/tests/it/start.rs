@@ -125,14 +125,14 @@ async fn a_profile_decides_which_settings_of_a_server_end_the_start() {
     let of = |profile| Config::new(server.url()).profile(profile);
     connect(of(Profile::Fast)).await;
     let refused = Stores::connect_with(of(Profile::Ha)).await;
-    check(refused, ErrorKind::Unsupported, "maxmemory-policy is volatile-lru, expected is noeviction");
+    check(refused, ErrorKind::Unsupported, "maxmemory-policy is volatile-lru, expected noeviction");
     for (setting, value) in [("maxmemory-policy", "noeviction"), ("appendonly", "yes")] {
         let done = server.ask(&format!("CONFIG SET {setting} {value}")).await.expect("it answers");
         assert!(done.contains("OK"), "{done}");
     }
     connect(of(Profile::Ha)).await;
     let refused = Stores::connect_with(of(Profile::Strict)).await;
-    check(refused, ErrorKind::Unsupported, "appendfsync is everysec, expected is always");
+    check(refused, ErrorKind::Unsupported, "appendfsync is everysec, expected always");
     server.ask("CONFIG SET appendfsync always").await.expect("it answers");
     connect(of(Profile::Strict)).await;
 }

@@ -75,9 +75,9 @@ fn judge(
     });
     if read_only == "on" {
         findings.push(
-            Finding::warning(about, "the server takes no writes")
+            Finding::warning(about, "the server is read-only")
                 .expected("a primary")
-                .remedy("let the URL lead to the primary: until then nodes are not ready"),
+                .remedy("point the URL at the primary: until then nodes are not ready"),
         );
     }
     for (setting, value) in [("fsync", fsync), ("synchronous_commit", synchronous_commit)] {

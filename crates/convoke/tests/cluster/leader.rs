@@ -95,13 +95,13 @@ async fn a_handler_for_the_leader_needs_a_cluster() {
     let app = App::new("led").node("n1").service(Led(World::default())).singleton("sweep", async |_| ());
     let refused = app.build().unwrap_err().to_string();
     assert!(refused.contains("`Led::reject` at"), "{refused}");
-    assert!(refused.contains("wants the leader, and this app has no cluster"), "{refused}");
+    assert!(refused.contains("runs on the leader, but this app has no cluster"), "{refused}");
     assert!(refused.contains("the singleton `sweep` runs on the leader"), "{refused}");
     let world = World::default();
     let app = world.app("n1").singleton("sweep", async |_| ()).singleton("sweep", async |_| ());
     let refused = app.singleton("a b", async |_| ()).build().unwrap_err().to_string();
     assert!(refused.contains("two singletons are called `sweep`"), "{refused}");
-    assert!(refused.contains("the singleton's name `a b` has letters"), "{refused}");
+    assert!(refused.contains("the singleton name `a b` is invalid"), "{refused}");
 }
 
 #[tokio::test]

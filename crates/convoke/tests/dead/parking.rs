@@ -383,7 +383,7 @@ mod over_nats {
         })
         .await;
         assert!(health().await.contains("no dead letter is stored yet"), "{}", health().await);
-        assert!(!health().await.contains("is a dead letter now"), "{}", health().await);
+        assert!(!health().await.contains("was dead-lettered"), "{}", health().await);
         holds(&server, "CONVOKE_JOBS", 1).await;
         world.repair(1);
         eventually("the nacked messages are handled", || async { world.pending() == 3 }).await;

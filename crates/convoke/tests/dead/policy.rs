@@ -167,7 +167,7 @@ async fn an_event_of_a_group_that_ends_each_node_that_takes_it_becomes_a_dead_le
     }
     assert_eq!(begun.len(), 30);
     let letter = &app.dead_letters()[0];
-    assert!(letter.errors[0].contains("never ended"), "{:?}", letter.errors);
+    assert!(letter.errors[0].contains("never finished"), "{:?}", letter.errors);
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, Query)]
@@ -183,6 +183,6 @@ async fn answer(_: Ask) -> Outcome<Ask> {
 fn options_that_a_query_cannot_have_end_the_build_with_their_place() {
     let text = App::new("policy").node("n1").function(answer).build().unwrap_err().to_string();
     assert!(text.contains("`answer`") && text.contains("dead/policy.rs"), "{text}");
-    assert!(text.contains("a query is never repeated") && text.contains("`on_dead`"), "{text}");
+    assert!(text.contains("queries are never retried") && text.contains("`on_dead`"), "{text}");
     assert_eq!(Options::DEFAULT.attempts, None);
 }

@@ -107,7 +107,7 @@ mod unsteady {
 }
 
 #[test]
-#[should_panic(expected = "step `give back` was sent with another content by an earlier run")]
+#[should_panic(expected = "step `give back` was sent with a different payload by an earlier attempt")]
 fn a_step_with_a_new_id_in_each_run_is_named() {
     assert_idempotent(with(|app| app.function(unsteady::fulfil)), Fulfil { order: 1, cents: 50 });
 }
@@ -188,5 +188,5 @@ async fn a_second_step_of_the_same_name_is_refused() {
     node.enqueue(Fulfil { order: 1, cents: 50 }).await.unwrap();
     node.settled().await;
     let letters = node.dead_letters();
-    assert!(letters[0].errors[0].starts_with("two steps of one run are named `label`"), "{letters:?}");
+    assert!(letters[0].errors[0].starts_with("two steps of one handler are named `label`"), "{letters:?}");
 }

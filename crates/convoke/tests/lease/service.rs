@@ -116,7 +116,7 @@ async fn terms_grow_also_when_nats_was_restarted_and_when_the_record_was_lost() 
     let health = async || node.health().await.to_string();
     eventually_within(SOON, "nobody leads", async || {
         let health = health().await;
-        if health.contains("no node leads: NATS cannot be reached") { Ok(()) } else { Err(health) }
+        if health.contains("there is no leader: NATS cannot be reached") { Ok(()) } else { Err(health) }
     })
     .await;
     server.restart().await.unwrap();

@@ -162,5 +162,5 @@ async fn a_view_whose_stream_has_dropped_its_beginning_says_so() {
     }
     let two = one.start_beside(view("n2")).await;
     let said = said_of_views(two.node()).await.expect("it lacks an event");
-    assert!(said.contains("they lack what was published before 20"), "{said}");
+    assert!(said.contains("events published before 20"), "{said}");
 }

@@ -108,7 +108,7 @@ async fn a_view_of_a_nats_stream_that_has_dropped_its_beginning_says_so() {
     stream.purge().sequence(3).await.expect("the first two are dropped");
     let two = start(view("n2"), &server.url(), "convoke").await;
     let said = said_of_views(&two).await.expect("it lacks two events");
-    assert!(said.contains("they lack what was published before 20"), "{said}");
+    assert!(said.contains("events published before 20"), "{said}");
     one.stop().await;
     two.stop().await;
 }

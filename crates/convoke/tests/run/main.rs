@@ -159,7 +159,7 @@ async fn what_is_wrong_is_told_and_ends_the_program() {
     fs::write(&file, "nod = \"n1\"\n").expect("it is written");
     for (variable, value, expected) in [
         ("CONVOKE_LISTEN", &*address, "set CONVOKE_LISTEN to another address"),
-        ("CONVOKE_CONFIG", file.to_str().expect("UTF-8"), "there is no key `nod`"),
+        ("CONVOKE_CONFIG", file.to_str().expect("UTF-8"), "unknown key `nod`"),
         ("CONVOKE_CONFIG", "/nowhere", "failed to read the configuration file /nowhere"),
         ("CONVOKE_PROFILE", "best", "use `fast`, `ha` or `strict`"),
         ("CONVOKE_LOG_FORMAT", "xml", "use `text` or `json`"),

@@ -45,7 +45,7 @@ async fn a_redis_that_refuses_the_password_ends_the_start() {
         return;
     };
     let (nats, wrong) = (nats.url(), redis.url_as("orders", "wrong"));
-    check(&["--nats", &nats, "--redis", &wrong], &["refuses the user or the password"]).await;
+    check(&["--nats", &nats, "--redis", &wrong], &["rejected the user or the password"]).await;
 }
 
 #[tokio::test]

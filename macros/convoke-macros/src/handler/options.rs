@@ -60,8 +60,8 @@ impl Options {
             errors.at(view, text);
         }
         if let (Some((on_dead, _)), Some(view)) = (&options.on_dead, options.view) {
-            let text = "`on_dead` and `view` exclude each other: what a view cannot handle is dropped, \
-                because it comes again at the next start";
+            let text = "`on_dead` and `view` exclude each other: a view has no dead letters, because it is replayed at \
+                every start";
             errors.at(*on_dead, text);
             errors.at(view, text);
         }

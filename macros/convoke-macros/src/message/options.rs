@@ -77,7 +77,7 @@ impl Options {
                 checked.map_err(|text| syn::Error::new(span, text))?;
             }
             "reply" | "error" if kind == Kind::Event => {
-                return Err(option.error("an event is not answered: it has no `reply` and no `error`"));
+                return Err(option.error("an event has no reply: remove `reply` and `error`"));
             }
             "reply" => self.reply = Some(option.value("a type", "reply = OrderId", |input| input.parse())?),
             "error" => {
@@ -103,9 +103,7 @@ impl Options {
                 self.json = true;
             }
             "json" => {
-                return Err(option.error(
-                    "remove `json`: a request is answered in the format in which it comes, JSON too",
-                ));
+                return Err(option.error("remove `json`: a JSON request always gets a JSON reply"));
             }
             "key" => {
                 self.key =

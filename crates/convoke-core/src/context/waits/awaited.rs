@@ -93,7 +93,8 @@ impl<E: Event> Handler<E> for Waits<E> {
         let content = Codec::MessagePack.encode_verified(&event).or_else(|_| canonical(&event))?;
         if content.len() > ANSWER_BYTES_MAX {
             return Err(Failure::poison(format!(
-                "an awaited event has 64 KiB at most, and `{}` of `{key}` has {} bytes: publish a key to what is large",
+                "an awaited event may have 64 KiB at most, but `{}` of `{key}` has {} bytes: store the data elsewhere \
+                 and publish its key",
                 E::NAME,
                 content.len()
             )));

@@ -84,7 +84,7 @@ impl StoresState {
         slots: RowsBySlot,
     ) -> Result<SplitCommit, StoreError> {
         if !commit.writes.is_empty() {
-            return Err(StoreError::refused("in-process stores take no writes of an application"));
+            return Err(StoreError::refused("in-process stores do not support application writes"));
         }
         let known = match commit.record {
             CompletionRecord::Alone { call, .. } => self.outbox.calls.contains(&call),

@@ -147,7 +147,7 @@ impl ClaimRecords {
         let expired = self.by_expiry.range(..=(now, u64::MAX)).take(EXPIRED_COUNTED).count();
         (expired < EXPIRED_COUNTED && self.is_nearly_full(self.count() - expired)).then(|| {
             format!(
-                "{} of {} claims are kept; beyond that idempotent commands are refused. Raise `claims_max` of the \
+                "{} of {} claims are in use; at the limit, idempotent commands are rejected. Raise `claims_max` of the \
                  in-process stores, shorten the `retention`, or use stores on NATS or Redis",
                 self.count(),
                 self.most,
@@ -171,7 +171,7 @@ impl ClaimRecords {
             let (claims, claims_max) = (self.count(), self.most);
             warn!(
                 claims,
-                claims_max, "the in-process store is nearly full: then idempotent commands are refused"
+                claims_max, "the in-process store is nearly full; once full, it rejects idempotent commands"
             );
         }
     }

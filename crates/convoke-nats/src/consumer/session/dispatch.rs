@@ -49,7 +49,7 @@ impl EventConsumer {
         // The reply subject is for the acknowledgement, and names no sender.
         let ack = message.reply.take().unwrap_or_else(|| Subject::from_static(""));
         let Some(delivery) = DeliveryInfo::read(&ack) else {
-            tracing::warn!(consumer = self.name, "a message that no stream delivered was dropped");
+            tracing::warn!(consumer = self.name, "dropped a message that did not come from a stream");
             return None;
         };
         if let Some(end) = self.note_delivery(&delivery, session) {
@@ -269,11 +269,7 @@ impl EventConsumer {
         let subject = self.names.dead(&letter.message.name);
         let checkpoint =
             letter.message.position.filter(|_| self.resumes()).map(|at| (Arc::clone(&self.consume), at));
-        tracing::error!(
-            sequence,
-            error = letter.errors[0],
-            "an event cannot be read and becomes a dead letter"
-        );
+        tracing::error!(sequence, error = letter.errors[0], "failed to decode an event; dead-lettering it");
         tokio::spawn(async move {
             let _running = running;
             match publisher.dead_letter(&subject, &letter, Instant::now() + DEAD_LETTER_MAX).await {
@@ -287,7 +283,7 @@ impl EventConsumer {
                     settle.done(skip(checkpoint).await);
                 }
                 Err(error) => {
-                    settle.failed(&format!("its dead letter could not be stored: {error}"));
+                    settle.failed(&format!("failed to store its dead letter: {error}"));
                 }
             }
         });

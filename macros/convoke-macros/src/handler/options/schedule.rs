@@ -24,7 +24,7 @@ impl Schedule {
             "every" => {
                 self.every = Some((span, DAY_SECONDS)); // a wrong one is blamed once, and not for what goes with it
                 let text = "`every` is a whole number above 0 with its unit, up to a day: `30s`, `15m`, `6h` or `1d`. \
-                    `cron = \"..\"` says more";
+                    For other schedules, use `cron = \"..\"`";
                 self.every = Some((span, read(option, "every = \"15m\"", seconds, text)?));
             }
             "at" => {
