@@ -15,7 +15,7 @@ pub(crate) use command_line::{Action, ExtraCommand};
 pub use command_line::{CommandLine, PruneFlags};
 pub use dead::{BulkFlags, DeadCommand, DeadFilter, ListFlags};
 pub use describe::{ContractsCommand, ContractsFlags, DescribeFlags, DescriptionSource};
-pub use group::GroupCommand;
+pub(crate) use group::GroupCommand;
 pub use messages::{MessageFlags, TIMEOUT_MAX, TailFlags};
 
 use crate::{CommandFailure, database::DatabaseFlag};
@@ -99,12 +99,6 @@ pub enum Run {
         /// What to do with them.
         #[command(subcommand)]
         command: DeadCommand,
-    },
-    /// Consumer groups: shows their progress, and rewinds them after a restore.
-    Group {
-        /// What to do with them.
-        #[command(subcommand)]
-        command: GroupCommand,
     },
     /// Prints the schema of Convoke's tables in a service's database.
     Sql {

@@ -105,6 +105,7 @@ async fn perform_extra(
             printer.data(&pruned, || pruned.to_string());
             Ok(pruned.exit())
         }
+        ExtraCommand::Group { command } => group::run(command, settings, printer).await,
     }
 }
 
@@ -175,7 +176,6 @@ async fn perform(cli: &Cli, printer: &Printer) -> Result<Exit, CommandFailure> {
             Ok(Exit::Fine)
         }
         Run::Dead { command } => dead_letters(command, &settings, printer).await,
-        Run::Group { command } => group::run(command, &settings, printer).await,
         Run::Sql { command: SqlCommand::Schema { database } } => {
             let schema = database.schema();
             printer.data(&schema, || schema.trim_end().to_owned());

@@ -107,6 +107,13 @@ pub(crate) fn is_inbox(reply: &Subject) -> bool {
     reply.starts_with(INBOXES)
 }
 
+/// The id of a stored message that came without one. It is the same at every delivery, and the timestamp keeps it unique when
+/// a restored stream reuses the sequence number.
+pub(crate) fn id_of_stored(sequence: u64, stored: std::time::SystemTime) -> uuid::Uuid {
+    let since = stored.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    uuid::Uuid::from_u64_pair(u64::try_from(since.as_nanos()).unwrap_or(u64::MAX), sequence)
+}
+
 /// The facts that a message says about itself.
 #[derive(Debug)]
 pub(crate) struct ReadEnvelope {

@@ -1,7 +1,7 @@
 //! The whole command line: [`Cli`], plus the commands and flags that its exhaustive types cannot take.
 use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use super::{BulkFlags, Cli, DeadCommand, Global, Run};
+use super::{BulkFlags, Cli, DeadCommand, Global, GroupCommand, Run};
 
 /// The id of `dead replay --on`.
 const ON: &str = "on";
@@ -24,6 +24,12 @@ pub(crate) enum ExtraCommand {
     ///
     /// Their waiting replays and parked messages become dead letters. A node that is connected is never touched.
     Prune(PruneFlags),
+    /// Shows the progress of consumer groups, and rewinds them after a restore.
+    Group {
+        /// What to do with them.
+        #[command(subcommand)]
+        command: GroupCommand,
+    },
 }
 
 /// Which nodes `convoke prune` removes.

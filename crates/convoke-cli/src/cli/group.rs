@@ -4,8 +4,7 @@ use jiff::Timestamp;
 
 /// What to do with consumer groups.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
-pub enum GroupCommand {
+pub(crate) enum GroupCommand {
     /// Shows each group's nodes, its backlog, and the time up to which it has settled events.
     Status {
         /// Shows this service only.

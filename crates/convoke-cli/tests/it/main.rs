@@ -5,6 +5,7 @@ mod contracts;
 mod dead;
 mod describe;
 mod doctor;
+mod group;
 mod messages;
 mod nodes;
 mod outbox;

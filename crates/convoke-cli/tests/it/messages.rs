@@ -104,7 +104,8 @@ impl World {
         let transport = nats::Transport::connect(nats.url()).await.expect("a good address");
         let (stores, seen) = (transport.stores(), Seen::default());
         let app = App::new("seats").node("n1").transport(transport).stores(stores).state(seen.clone());
-        let node = app.discover().start().await.expect("it starts");
+        let app = app.function(reserve).function(clean).function(free).function(about).function(reserved);
+        let node = app.start().await.expect("it starts");
         node.ready(Duration::from_secs(20)).await.expect("it is ready");
         Some(Self { nats, node, seen })
     }

@@ -106,10 +106,7 @@ impl Built {
         let activity = NodeActivity::of(endpoints.clone());
         let (events, requests): (Vec<_>, Vec<_>) =
             endpoints.into_iter().partition(|endpoint| endpoint.info.kind == MessageKind::Event);
-        let mut consumers = Vec::from_iter(jobs(&requests));
-        consumers.extend(by_subscription(events));
-        // A node's first start begins at the end of the stream. Fix that point before any other handler can publish.
-        consumers.sort_by_key(|(subscription, _)| *subscription != Subscription::Node);
+        let consumers = consumers(&requests, events);
         let needs_stores = consumers.iter().any(|(subscription, _)| *subscription != Subscription::View)
             || requests.iter().any(|endpoint| endpoint.info.idempotent);
         let inner = Arc::new(NodeInner {
@@ -195,6 +192,18 @@ fn nowhere_to_park(registered: &[RegisteredHandler], transport: &dyn Transport) 
 }
 
 type ByName = HashMap<&'static str, Vec<Arc<HandlerEndpoint>>>;
+
+/// The node's consumers, in the order in which they start.
+fn consumers(
+    requests: &[Arc<HandlerEndpoint>],
+    events: Vec<Arc<HandlerEndpoint>>,
+) -> Vec<(Subscription, ByName)> {
+    let mut consumers = Vec::from_iter(jobs(requests));
+    consumers.extend(by_subscription(events));
+    // A node's first start begins at the end of the stream. Fix that point before any other handler can publish.
+    consumers.sort_by_key(|(subscription, _)| *subscription != Subscription::Node);
+    consumers
+}
 
 /// In the order of the handlers: two starts of one app make the same calls.
 fn by_subscription(events: Vec<Arc<HandlerEndpoint>>) -> Vec<(Subscription, ByName)> {

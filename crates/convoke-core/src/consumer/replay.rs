@@ -3,7 +3,9 @@ use std::time::Duration;
 
 use crate::{ClaimKey, Config, DeliveryError, Settled};
 
-use super::{ArrivedMessage, ConsumerHandlers, EnteredMessage, HandlerWork, WorkDone};
+use super::{
+    ArrivedMessage, ConsumerHandlers, EnteredMessage, HandlerWork, WorkDone, checkpoint::EventPlace,
+};
 
 impl ArrivedMessage {
     /// Returns `true` if this handler is to have the replay.
@@ -62,13 +64,13 @@ impl ConsumerHandlers {
     pub(super) async fn handle_replay(&self, work: &HandlerWork) -> WorkDone {
         let (identity, handler, arrived) = (&self.node.identity, work.title(), &work.arrived);
         let for_all = arrived.replay.as_ref().is_some_and(|replay| replay.handler.is_empty());
-        if let (true, Some(checkpoint), Some(position)) =
-            (for_all, &self.checkpoint, arrived.incoming.position)
+        if let (true, Some(checkpoint), Some(place)) =
+            (for_all, &self.checkpoint, EventPlace::of(&arrived.incoming))
         {
             if !checkpoint.load_once(&self.node).await {
                 return WorkDone::Stopping;
             }
-            if checkpoint.contains_of_epoch(position, handler) {
+            if checkpoint.contains(place, handler) {
                 return WorkDone::Handled;
             }
         }

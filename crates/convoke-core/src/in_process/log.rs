@@ -63,6 +63,19 @@ impl BusLog {
         self.lock().kept.remove(&sequence);
     }
 
+    /// The number of the oldest message that is kept, or of the next one.
+    pub(super) fn first(&self) -> u64 {
+        let log = self.lock();
+        log.kept.keys().next().copied().unwrap_or(log.last + 1)
+    }
+
+    /// The number and partition of each kept message of this name.
+    pub(super) fn find(&self, name: &str, within: std::ops::Range<u64>) -> Vec<(u64, u8)> {
+        let log = self.lock();
+        let named = log.kept.range(within).filter(|(_, (_, message))| message.name == name);
+        named.map(|(sequence, (_, message))| (*sequence, message.partition)).collect()
+    }
+
     /// The number of the newest message; 0 when there was none.
     pub(super) fn last(&self) -> u64 {
         self.lock().last

@@ -18,7 +18,9 @@ const CHECKPOINT_BEHIND: &str = "checkpoint_behind";
 
 /// The latest gap of each subscription and kind, with the time at which it was found.
 #[derive(Debug, Default)]
-pub(crate) struct StreamGaps(Mutex<BTreeMap<(String, &'static str), (Instant, String)>>);
+pub(crate) struct StreamGaps(Mutex<BTreeMap<SubscriptionAndKind, (Instant, String)>>);
+
+type SubscriptionAndKind = (String, &'static str);
 
 impl StreamGaps {
     /// Exports the subscription's counters as 0, so that an alert sees the first gap.

@@ -1,4 +1,8 @@
-use std::{fmt, sync::Arc, time::SystemTime};
+use std::{
+    fmt,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use convoke_core::{
     BoxFuture,
@@ -106,6 +110,17 @@ impl Transport for OutsideTransport {
     ) -> BoxFuture<'a, Result<Response, TransportError>> {
         let name = format!("ask {node} {}", message.name);
         Box::pin(self.life.try_call(name, Some(by), self.inner.request_node(node, message, by)))
+    }
+    fn event_retention(&self) -> Option<Duration> {
+        self.inner.event_retention()
+    }
+    fn find_published<'a>(
+        &'a self,
+        events: &'a [Outgoing],
+        age: Duration,
+        by: Instant,
+    ) -> BoxFuture<'a, Result<Vec<Uuid>, TransportError>> {
+        self.inner.find_published(events, age, by)
     }
     fn serve_node(&self, serve: Arc<dyn Serve>) -> BoxFuture<'_, Result<(), TransportError>> {
         Box::pin(self.life.call("serve by id", self.inner.serve_node(serve)))
