@@ -19,7 +19,7 @@ use uuid::Uuid;
 use super::{Effect, Life, ledger::Stored};
 use crate::faults::FaultyDeliveries;
 
-/// A transport as one life of a node reaches it.
+/// A transport whose calls pass through a life, created by `Life::transport`.
 pub struct OutsideTransport {
     inner: Arc<dyn Transport>,
     life: Arc<Life>,
