@@ -22,9 +22,9 @@ pub struct ServedNode {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StopReport {
-    /// HTTP requests.
+    /// The result of draining the HTTP requests.
     pub http: Drained,
-    /// Messages.
+    /// The result of draining the node's messages.
     pub node: LeaveReport,
 }
 

@@ -92,7 +92,7 @@ macro_rules! methods {
                 #[doc = concat!("Adds a route for `", $text, "` requests.")]
                 ///
                 /// # Panics
-                /// When the path is no path of axum, or has a route for this method.
+                /// Panics if the path is not a valid axum path, or already has a route for this method.
                 #[must_use]
                 pub fn $name<M, F, R, Via>(self, path: &str, route: Route<M, F, R>) -> Self
                 where

@@ -1,4 +1,4 @@
-//! Describes a service as AsyncAPI 3.1. Whoever has the document and a NATS client needs nothing else.
+//! Describes a service as AsyncAPI 3.1. A client needs only this document and a NATS library.
 use convoke_core::{
     MessageKind,
     description::{Described, Description, MessageContract},
@@ -18,10 +18,10 @@ const HOW_TO: &str = "Commands and queries are NATS requests. Publish the payloa
  in place of `{partition}`. Events with the same key share a partition and arrive in order. An event may \
  be redelivered, with the same `Nats-Msg-Id`.";
 
-/// The AsyncAPI document of a service. Each message has a channel: the service receives what it handles, and sends events.
+/// Returns the AsyncAPI document of a service, with one channel per message.
 ///
 /// # Errors
-/// When a name cannot be used with NATS.
+/// Returns an error if a name is not valid on NATS.
 pub fn document(description: &Description) -> Result<Value, CommandFailure> {
     let contracts = &description.contracts;
     let (mut channels, mut operations) = (Map::new(), Map::new());

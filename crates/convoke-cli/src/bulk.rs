@@ -1,4 +1,4 @@
-//! One thing done to many.
+//! Operations on many messages.
 
 use std::{fmt, num::NonZeroU32, pin::Pin, time::Duration};
 
@@ -15,21 +15,21 @@ const ERRORS_TOLD_MAX: usize = 10;
 #[derive(Debug, Clone, Default, Serialize)]
 #[non_exhaustive]
 pub struct BulkResult {
-    /// The word for what was done, or would be, such as `replayed`.
+    /// The past participle of the operation, such as `replayed`.
     pub what: &'static str,
-    /// Nothing was done, only counted.
+    /// Whether this was a dry run, which only counts.
     pub dry_run: bool,
-    /// The number of messages that it was to be done to.
+    /// The number of selected messages.
     pub wanted: u64,
-    /// The number of messages that it was done to.
+    /// The number of messages for which the operation succeeded.
     pub done: u64,
     /// How many of those are replays that wait for a node that is not running. Their dead letters stay.
     pub waiting: u64,
-    /// The number of messages that somebody else took meanwhile, or that never were.
+    /// The number of messages that did not exist, or that another client removed first.
     pub gone: u64,
-    /// The number of messages that it could not be done to.
+    /// The number of messages for which the operation failed.
     pub failed: u64,
-    /// Why, of the first few.
+    /// The errors of the first few failures.
     pub errors: Vec<String>,
     /// True if Ctrl-C stopped it before the end.
     pub interrupted: bool,

@@ -26,15 +26,15 @@ use crate::{CommandFailure, database::DatabaseFlag};
 #[derive(Debug, Parser)]
 #[command(name = "convoke", version, propagate_version = true, max_term_width = 100)]
 pub struct Cli {
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: Run,
-    /// Where, and how it is told.
+    /// The connection and output flags.
     #[command(flatten)]
     pub global: Global,
 }
 
-/// What to do.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Run {
     /// Checks that NATS, Redis and the service's database meet the nodes' requirements. Changes nothing.
@@ -48,13 +48,13 @@ pub enum Run {
     Describe(DescribeFlags),
     /// Checks a service's message contracts for breaking changes. Needs no server.
     Contracts {
-        /// What to do with them.
+        /// The subcommand.
         #[command(subcommand)]
         command: ContractsCommand,
     },
     /// Sends a command to a running system, and prints the reply as JSON.
     Send {
-        /// What is sent.
+        /// The command to send.
         #[command(flatten)]
         message: MessageFlags,
         /// The idempotency key. An idempotent command runs once per key.
@@ -65,7 +65,7 @@ pub enum Run {
     Query(MessageFlags),
     /// Publishes an event, and prints its ID.
     Publish {
-        /// What is published.
+        /// The event to publish.
         #[command(flatten)]
         message: MessageFlags,
         /// The ordering key. Events with the same key are handled in order.
@@ -96,25 +96,25 @@ pub enum Run {
     },
     /// Lists, shows, replays and drops dead letters.
     Dead {
-        /// What to do with them.
+        /// The subcommand.
         #[command(subcommand)]
         command: DeadCommand,
     },
     /// Prints the schema of Convoke's tables in a service's database.
     Sql {
-        /// What to do with them.
+        /// The subcommand.
         #[command(subcommand)]
         command: SqlCommand,
     },
     /// Inspects a service's outbox in Redis or SQL, and retries quarantined messages.
     Outbox {
-        /// What to do with them.
+        /// The subcommand.
         #[command(subcommand)]
         command: OutboxCommand,
     },
 }
 
-/// What to do with Convoke's tables.
+/// The subcommands of `sql`.
 #[derive(Debug, Subcommand)]
 pub enum SqlCommand {
     /// Prints the statements that create the tables, for use in your migrations. Needs no server.
@@ -125,7 +125,7 @@ pub enum SqlCommand {
     },
 }
 
-/// A database that keeps the records of nodes.
+/// A supported SQL database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum SqlDialect {
     /// Postgres 14 or newer.
@@ -135,7 +135,7 @@ pub enum SqlDialect {
 }
 
 impl SqlDialect {
-    /// The statements that make the tables.
+    /// Returns the statements that create Convoke's tables.
     #[must_use]
     pub fn schema(self) -> &'static str {
         match self {
@@ -145,7 +145,7 @@ impl SqlDialect {
     }
 }
 
-/// What to do with the outbox of a service.
+/// The subcommands of `outbox`.
 #[derive(Debug, Subcommand)]
 pub enum OutboxCommand {
     /// Counts the outbox's messages, and lists those that were quarantined because the broker rejected them permanently.
@@ -154,21 +154,21 @@ pub enum OutboxCommand {
     Retry(OutboxRetry),
 }
 
-/// Whose outbox, and where it is.
+/// The flags that select an outbox.
 #[derive(Debug, Clone, Default, Args)]
 pub struct OutboxFlags {
     /// The service that owns the outbox.
     #[arg(long, value_name = "NAME")]
     pub service: String,
-    /// Where it is, if not in Redis.
+    /// The database, if the outbox is not in Redis.
     #[command(flatten)]
     pub database: DatabaseFlag,
 }
 
-/// Which messages of an outbox.
+/// The flags of `outbox list`.
 #[derive(Debug, Clone, Args)]
 pub struct OutboxList {
-    /// Whose outbox.
+    /// The outbox.
     #[command(flatten)]
     pub of: OutboxFlags,
     /// Lists waiting messages instead of quarantined ones.
@@ -182,12 +182,12 @@ pub struct OutboxList {
     pub after: Option<String>,
 }
 
-/// Which messages are to be tried again.
+/// The flags of `outbox retry`.
 #[derive(Debug, Clone, Default, Args)]
 pub struct OutboxRetry {
     /// The messages' positions, as shown by `list`. Default: all quarantined messages, which requires `--yes`.
     pub places: Vec<String>,
-    /// Whose outbox.
+    /// The outbox.
     #[command(flatten)]
     pub of: OutboxFlags,
     /// Counts the messages without changing anything.
@@ -225,7 +225,7 @@ impl Run {
     }
 }
 
-/// Where NATS and Redis are, and how results look.
+/// The connection and output flags that every command accepts.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Global {
     /// A TOML file with the nodes' `namespace`, `profile`, and `nats`, `stores` and `redis` tables.
@@ -282,13 +282,13 @@ pub enum Output {
     Json,
 }
 
-/// What the check takes for given.
+/// The flags of `doctor`.
 #[derive(Debug, Clone, Default, Args)]
 pub struct DoctorFlags {
     /// Declares that every server syncs to disk before it acknowledges, for servers where a client cannot check this.
     #[arg(long)]
     pub fsync_confirmed: bool,
-    /// Looked at as well.
+    /// A database to check as well.
     #[command(flatten)]
     pub database: DatabaseFlag,
 }

@@ -1,4 +1,4 @@
-//! Tab completion: the shell asks the program how a line goes on, and live nodes tell which messages they handle.
+//! Shell completion, including the names of the messages that running nodes handle.
 
 use std::{
     collections::BTreeSet,
@@ -39,9 +39,9 @@ const MESSAGE_ARGUMENTS: [(&str, &str, MessageKind); 4] = [
     ("tail", "names", MessageKind::Event),
 ];
 
-/// Answers a completion request of the shell, which sets `COMPLETE`, and exits. Otherwise returns at once.
+/// If the shell has set `COMPLETE`, prints the completions and exits. Otherwise returns immediately.
 ///
-/// The program calls it first: it runs a runtime of its own, and nothing else may be written.
+/// Call it first in `main`, before any output. It starts a separate runtime.
 pub fn complete() {
     CompleteEnv::with_factory(completed).shells(Shells(&[&BashWords, &Fish, &Zsh])).complete();
 }

@@ -1,4 +1,4 @@
-//! The contracts of a service, compared with those that its repository keeps.
+//! Compares a service's message contracts with a saved file.
 mod alternative;
 mod compatibility;
 #[cfg(test)]
@@ -16,18 +16,18 @@ use crate::{CommandFailure, cli::ContractsFlags, describe};
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct ContractChanges {
-    /// The changes that break others, each as a sentence.
+    /// A description of each breaking change.
     pub breaking: Vec<String>,
     /// True if `--write` would change the file.
     pub outdated: bool,
-    /// The names of the messages that the file does not know.
+    /// The names of the messages that are not in the file.
     pub new: Vec<String>,
 }
 
-/// Compares a service with the file that keeps its contracts, or writes that file.
+/// Compares a service with its contracts file, or writes that file.
 ///
 /// # Errors
-/// When there is no description, or the file cannot be read or written.
+/// Returns an error if there is no description, or if the file cannot be read or written.
 pub async fn check(flags: &ContractsFlags) -> Result<ContractChanges, CommandFailure> {
     let contracts = describe::read(&flags.source, None).await?.contracts;
     let now = without_descriptions(&contracts);

@@ -1,4 +1,4 @@
-//! Postgres and SQLite, where a service keeps its records in its own database.
+//! Access to a service's Postgres or SQLite stores.
 use std::time::Duration;
 
 use clap::Args;
@@ -13,7 +13,7 @@ use crate::{CommandFailure, cli::SqlDialect};
 /// The longest time that the database may take to let us in.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Where a service keeps its records, when it is neither Redis nor NATS.
+/// The flag that selects a service's Postgres or SQLite database.
 #[derive(Debug, Clone, Default, Args)]
 pub struct DatabaseFlag {
     /// The service's database: `postgres://..` or `sqlite:orders.db`.

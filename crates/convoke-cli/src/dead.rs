@@ -1,4 +1,4 @@
-//! Dead letters: what no handler could handle, to look at, to replay and to drop.
+//! Lists, shows, replays and drops dead letters.
 mod bulk;
 mod shown;
 
@@ -35,17 +35,17 @@ impl DeadLetterDesk {
     /// Connects.
     ///
     /// # Errors
-    /// When the server is away, does not let us in, or the settings cannot work.
+    /// Returns an error if the server is unreachable or rejects the credentials, or if the settings are invalid.
     pub async fn open(settings: &Settings) -> Result<Self, CommandFailure> {
         let transport = settings::connect(settings).await?;
         let letters = transport.dead_letters_of(&settings.namespace)?;
         Ok(Self { letters, _transport: transport })
     }
 
-    /// Lists one page of letters, oldest first.
+    /// Lists one page of dead letters, oldest first.
     ///
     /// # Errors
-    /// When the server does not say.
+    /// Returns an error if the request to the server fails.
     pub async fn list(&self, filter: &DeadFilter, page: &ListFlags) -> Result<ShownPage, CommandFailure> {
         let filter = filter.letters();
         let limit = page.limit.clamp(1, DEAD_LETTER_PAGE_MAX);
@@ -62,10 +62,10 @@ impl DeadLetterDesk {
         }
     }
 
-    /// Shows one letter, with all that is kept.
+    /// Returns one dead letter in full.
     ///
     /// # Errors
-    /// When there is none of this number, or the server does not say.
+    /// Returns an error if no dead letter has this number, or if the request to the server fails.
     pub async fn show(&self, number: u64) -> Result<ShownLetter, CommandFailure> {
         let letter = self.letters.show(number, soon()).await.map_err(failed)?;
         let none = || {
@@ -77,12 +77,12 @@ impl DeadLetterDesk {
     }
 }
 
-/// The letters that a bulk command is about.
+/// The dead letters that a bulk command applies to.
 #[derive(Debug, Clone)]
 pub enum LetterSelection {
-    /// These.
+    /// The dead letters with these numbers.
     Numbers(Vec<u64>),
-    /// The letters that match, as they lie there when the command starts.
+    /// The dead letters that match the filter when the command starts.
     Matching(DeadLetterFilter),
 }
 

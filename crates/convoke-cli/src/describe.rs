@@ -1,4 +1,4 @@
-//! What a service handles, and where that goes in NATS.
+//! Describes a service's handlers and the NATS resources that it uses.
 use std::{
     fmt,
     io::{IsTerminal as _, Read as _},
@@ -20,7 +20,7 @@ pub const DESCRIPTION_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// How long a service's program may take to describe itself.
 const PROGRAM_WAIT: Duration = Duration::from_secs(10);
 
-/// How a description is written.
+/// The output format of a description.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub enum DescriptionFormat {
     /// Handlers, subjects, streams and consumers; as a table or as JSON.
@@ -32,22 +32,22 @@ pub enum DescriptionFormat {
     NatsPermissions,
 }
 
-/// A service, with its place in NATS.
+/// A service's description and its NATS resources.
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
 pub struct ServiceCatalogue {
-    /// What the service says of itself.
+    /// The service's description.
     #[serde(flatten)]
     pub description: Description,
-    /// Where it goes in NATS.
+    /// Its subjects, streams and consumers.
     pub nats: Layout,
 }
 
-/// What a service said of itself: in a file, on the standard input, or when its program is asked. A namespace that is
-/// given replaces its own.
+/// Reads a service's description from a file, from standard input or by running its program.
+/// If you pass a namespace, it replaces the one in the description.
 ///
 /// # Errors
-/// When there is none, or it is no description.
+/// Returns an error if the description is missing or malformed.
 pub async fn read(
     source: &DescriptionSource,
     namespace: Option<&str>,
@@ -145,10 +145,10 @@ async fn ask(program: &str, arguments: &[String]) -> Result<Vec<u8>, CommandFail
 }
 
 impl ServiceCatalogue {
-    /// Places a service in NATS servers that are used like this.
+    /// Adds the NATS resources that the service uses with this configuration.
     ///
     /// # Errors
-    /// When a name cannot be used with NATS.
+    /// Returns an error if a name is not valid on NATS.
     pub fn of(description: Description, config: &convoke_nats::Config) -> Result<Self, CommandFailure> {
         let nats = convoke_nats::layout(&description, config)?;
         Ok(Self { description, nats })

@@ -1,4 +1,4 @@
-//! Compares NATS, Redis and databases with what nodes need.
+//! Checks that NATS, Redis and databases meet the nodes' requirements.
 use std::fmt::Write as _;
 
 use convoke_core::{
@@ -17,26 +17,26 @@ use crate::{
 /// A terminal of the usual width.
 const WIDTH: usize = 80;
 
-/// The findings, the broker's before the store's.
+/// The findings, with the broker's first.
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
 pub struct DoctorReport {
-    /// By which profile it was judged.
+    /// The profile that the servers were checked against.
     pub profile: Profile,
-    /// The namespace that was looked at.
+    /// The namespace that was checked.
     pub namespace: String,
-    /// The number of errors: with one, no node starts.
+    /// The number of errors. Any error makes a node fail at startup.
     pub errors: usize,
     /// The number of warnings.
     pub warnings: usize,
-    /// Everything that was looked at, also what is fine.
+    /// The results of all checks, including those that passed.
     pub findings: Vec<Finding>,
 }
 
-/// Looks at NATS, and at Redis and the service's database where they are used. A server that is away is a finding.
+/// Checks NATS, and also Redis and the database if they are configured. An unreachable server is a finding.
 ///
 /// # Errors
-/// When it was asked for something that cannot work.
+/// Returns an error if the settings or flags are invalid.
 pub async fn examine(settings: &Settings, database: &DatabaseFlag) -> Result<DoctorReport, CommandFailure> {
     let redis = async {
         match &settings.redis {
@@ -76,7 +76,7 @@ fn found(about: &str, checked: Result<Vec<Finding>, CommandFailure>) -> Result<V
 }
 
 impl DoctorReport {
-    /// For people.
+    /// Formats the report as text.
     #[must_use]
     pub fn text(&self, colour: bool) -> String {
         let mut text = format!("namespace {}, profile {}\n", safe(&self.namespace), self.profile);

@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 
 use crate::Exit;
 
-/// Why a command did not do what it was asked: one sentence that says what to do.
+/// The error of a failed command. Its text includes the fix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommandFailure {
     usage: bool,

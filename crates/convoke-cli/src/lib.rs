@@ -1,20 +1,20 @@
-//! The command `convoke`, as functions that return data; the program prints it.
+//! The `convoke` command as a library. Its functions return data, which the program prints.
 //!
-//! | command | what it does |
+//! | Command | Purpose |
 //! |---|---|
-//! | `convoke doctor` | compares NATS, Redis and databases with what nodes need: [`doctor::examine`] |
-//! | `convoke send`, `query`, `publish` | messages to a running system: [`messages`] |
-//! | `convoke tail` | its events, as they are published: [`tail::EventTail`] |
-//! | `convoke nodes`, `top` | who is there, what it handles, and how fast: [`nodes::NodeWatch`] |
-//! | `convoke way` | what became of a message: [`way::MessageWay`] |
-//! | `convoke dead` | dead letters, to look at, to replay and to drop: [`dead::DeadLetterDesk`] |
+//! | `convoke doctor` | checks NATS, Redis and databases: [`doctor::examine`] |
+//! | `convoke send`, `query`, `publish` | sends messages to a running system: [`messages`] |
+//! | `convoke tail` | shows events as they are published: [`tail::EventTail`] |
+//! | `convoke nodes`, `top` | lists nodes, handlers and their throughput: [`nodes::NodeWatch`] |
+//! | `convoke way`, `history` | shows a message's history: [`way::MessageWay`] |
+//! | `convoke dead` | lists, replays and drops dead letters: [`dead::DeadLetterDesk`] |
 //! | `convoke prune` | removes the consumers of nodes that are gone: [`prune::remove_gone_nodes`] |
-//! | `convoke group` | the progress of consumer groups, and rewinding them: [`convoke_nats::ConsumerGroups`] |
-//! | `convoke sql schema` | the tables for nodes in a service's own database: [`cli::SqlDialect::schema`] |
-//! | `convoke outbox` | messages on their way to the broker: [`outbox::ServiceOutbox`] |
-//! | `COMPLETE=bash convoke` | the script for tab completion: [`completion::complete`] |
-//! | `convoke describe` | what a service handles, and where it goes in NATS: [`describe::read`] |
-//! | `convoke contracts` | whether others can talk to a service as they do: [`contracts::check`] |
+//! | `convoke group` | shows and rewinds consumer groups: [`convoke_nats::ConsumerGroups`] |
+//! | `convoke sql schema` | prints the SQL that creates Convoke's tables: [`cli::SqlDialect::schema`] |
+//! | `convoke outbox` | lists and retries outbox messages: [`outbox::ServiceOutbox`] |
+//! | `COMPLETE=bash convoke` | prints the shell completion script: [`completion::complete`] |
+//! | `convoke describe` | lists a service's handlers and NATS resources: [`describe::read`] |
+//! | `convoke contracts` | detects breaking changes to messages: [`contracts::check`] |
 
 pub mod asyncapi;
 pub mod bulk;
@@ -50,11 +50,11 @@ use settings::Settings;
 /// The exit code of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
-    /// All is well: 0.
+    /// Success: 0.
     Fine,
-    /// The command found something, or failed: 1.
+    /// The command failed, or a check found a problem: 1.
     Failed,
-    /// The command was called in a way that cannot work: 2.
+    /// A usage error: 2.
     Usage,
     /// Ctrl-C stopped the command: 130.
     Interrupted,

@@ -1,4 +1,4 @@
-//! Messages to a running system: what a service does, from the shell.
+//! Sends commands, queries and events to a running system.
 mod failed;
 
 use std::io::Read as _;
@@ -19,7 +19,7 @@ use crate::{
     settings::{self, Settings},
 };
 
-/// The largest content that is read from the standard input. A NATS server takes no larger message.
+/// The largest payload that is read from standard input. NATS accepts no larger message.
 pub const INPUT_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// An event that was stored.
@@ -33,7 +33,7 @@ pub struct StoredEvent {
 /// Sends a command to one node that handles it, and returns the reply. An idempotent command runs once for each key.
 ///
 /// # Errors
-/// When there is no reply. The failure says whether the command may have run.
+/// Returns an error if there is no reply. The error reports whether the command may have run.
 pub async fn send(
     settings: &Settings,
     message: &MessageFlags,
@@ -42,10 +42,10 @@ pub async fn send(
     request(settings, MessageKind::Command, message, key).await
 }
 
-/// Asks one node that handles a query, and returns the reply.
+/// Sends a query to one node that handles it, and returns the reply.
 ///
 /// # Errors
-/// When there is no reply.
+/// Returns an error if there is no reply.
 pub async fn query(settings: &Settings, message: &MessageFlags) -> Result<Value, CommandFailure> {
     request(settings, MessageKind::Query, message, None).await
 }
@@ -79,10 +79,10 @@ async fn request(
     }
 }
 
-/// Stores an event for everybody who handles it. Events of one key are handled in order.
+/// Publishes an event. Events with the same key are handled in order.
 ///
 /// # Errors
-/// When the event is not known to be stored. The failure says whether it may be.
+/// Returns an error unless the broker confirms the event. The error reports whether it may have been stored.
 pub async fn publish(
     settings: &Settings,
     message: &MessageFlags,

@@ -1,4 +1,4 @@
-//! The nodes of a namespace, what they handle, and how fast.
+//! The nodes of a namespace, their handlers and their throughput.
 use std::{collections::BTreeMap, fmt, time::Duration};
 
 use convoke_core::{
@@ -19,7 +19,7 @@ use crate::{
 /// The interval between two looks, of which the later one tells what happened since.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Looks at all nodes of a namespace, or of one service, again and again.
+/// Polls all nodes of a namespace or service.
 #[derive(Debug)]
 pub struct NodeWatch {
     client: NamespaceClient,
@@ -29,7 +29,7 @@ pub struct NodeWatch {
     last: (Instant, Vec<NodeReport>),
 }
 
-/// All nodes and handlers at one moment, with what they did since the moment before.
+/// A snapshot of all nodes and handlers, with their activity since the previous snapshot.
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
 pub struct ShownNodes {
@@ -51,9 +51,9 @@ pub struct ShownNode {
     pub up_seconds: u64,
     /// True if the node is the leader of its service.
     pub leads: bool,
-    /// True if the node was told to stop.
+    /// Whether the node is shutting down.
     pub stopping: bool,
-    /// The names of its dependencies with which something is wrong.
+    /// The names of its unhealthy dependencies.
     pub problems: Vec<String>,
 }
 
@@ -71,21 +71,21 @@ pub struct ShownHandler {
     pub message: String,
     /// The number of nodes that have it.
     pub nodes: usize,
-    /// Runs in a second.
+    /// Attempts per second.
     pub per_second: f64,
-    /// The milliseconds from sent to handled that 99 of 100 messages did not exceed. None: nothing was handled.
+    /// The p99 latency in milliseconds, or `None` if no message was handled.
     pub p99_ms: Option<f64>,
-    /// Runs that failed in a second.
+    /// Failed attempts per second.
     pub failed_per_second: f64,
-    /// Requests that wait for a run.
+    /// The number of queued requests.
     pub queued: u64,
 }
 
 impl NodeWatch {
-    /// Connects, and takes the first look.
+    /// Connects, and takes the first snapshot.
     ///
     /// # Errors
-    /// When the server is away, or does not let us ask.
+    /// Returns an error if the server is unreachable or denies permission.
     pub async fn open(settings: &Settings, service: Option<String>) -> Result<Self, CommandFailure> {
         let client = settings::connect(settings).await?.client_of(&settings.namespace)?;
         let mut looks = interval(LOOK_EVERY);
@@ -94,10 +94,10 @@ impl NodeWatch {
         Ok(Self { client, namespace: settings.namespace.clone(), service, looks, last })
     }
 
-    /// Looks again, a second after the last look.
+    /// Takes the next snapshot, one second after the previous one.
     ///
     /// # Errors
-    /// When the connection broke, or nobody is there.
+    /// Returns an error if the connection is lost or no node replies.
     pub async fn next(&mut self) -> Result<ShownNodes, CommandFailure> {
         self.looks.tick().await;
         let now = look(&self.client, self.service.as_deref()).await?;

@@ -1,4 +1,4 @@
-//! Outboxes: messages that wait for the broker, and those it will never take as they are.
+//! Lists and retries the waiting and quarantined messages of an outbox.
 
 use std::{fmt, pin::pin};
 
@@ -19,7 +19,7 @@ use crate::{
     settings::Settings,
 };
 
-/// Most messages that one run lets wait again.
+/// The maximum number of messages that one command retries.
 pub const RETRIES_MAX: usize = 100_000;
 /// Most of one page.
 const PAGE_MAX: usize = 1000;
@@ -31,17 +31,17 @@ pub struct ServiceOutbox {
     admin: Box<dyn OutboxAdmin>,
 }
 
-/// Some of the messages, slot by slot.
+/// One page of messages, ordered by slot.
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
 pub struct RowPage {
-    /// The number of messages that wait for the broker, in all.
+    /// The total number of waiting messages.
     pub waiting: u64,
-    /// The number of messages that were put aside, in all.
+    /// The total number of quarantined messages.
     pub set_aside: u64,
     /// The messages of this page.
     pub rows: Vec<ShownRow>,
-    /// The value of `--after` for the next page. None: there is no next page.
+    /// The value of `--after` for the next page, or `None` on the last page.
     pub next: Option<String>,
 }
 
@@ -49,11 +49,11 @@ pub struct RowPage {
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
 pub struct ShownRow {
-    /// Names it in commands.
+    /// The position that identifies it in commands.
     pub place: String,
     /// The id under which it is published.
     pub id: String,
-    /// Since when it waits, or was put aside.
+    /// The time at which it started to wait or was quarantined.
     pub since: Timestamp,
     /// The message's wire name. None when the row cannot be read.
     pub name: Option<String>,
@@ -61,15 +61,15 @@ pub struct ShownRow {
     pub source: Option<String>,
     /// Bytes of the message.
     pub payload_bytes: Option<usize>,
-    /// Why it was put aside. None: it waits.
+    /// The reason why it was quarantined, or `None` if it is waiting.
     pub problem: Option<String>,
 }
 
 impl ServiceOutbox {
-    /// Connects, to the outbox of this service.
+    /// Connects to a service's outbox.
     ///
     /// # Errors
-    /// When neither a database nor a Redis was named, when it is away, or when it is one we cannot work with.
+    /// Returns an error if no database or Redis is configured, or if the store is unreachable or unsupported.
     pub async fn open(settings: &Settings, of: &OutboxFlags) -> Result<Self, CommandFailure> {
         if let Some(url) = &of.database.database {
             let admin = database::outbox(url, &settings.namespace, &of.service).await?;
@@ -85,10 +85,10 @@ impl ServiceOutbox {
         Ok(Self { admin: Box::new(stores.outbox(&settings.namespace, &of.service)) })
     }
 
-    /// Lists one page of messages that were put aside, or of those that wait.
+    /// Lists one page of quarantined or waiting messages.
     ///
     /// # Errors
-    /// When the store does not say, or `--after` is no place.
+    /// Returns an error if the request to the store fails, or if `--after` is not a valid position.
     pub async fn list(&self, flags: &OutboxList) -> Result<RowPage, CommandFailure> {
         let part = if flags.waiting { OutboxPart::Waiting } else { OutboxPart::SetAside };
         let page = self.admin.page(part, flags.after.as_deref(), flags.limit).await.map_err(failed)?;
@@ -101,10 +101,10 @@ impl ServiceOutbox {
         })
     }
 
-    /// Lets messages that were put aside wait for the broker again.
+    /// Requeues quarantined messages.
     ///
     /// # Errors
-    /// When the store does not answer. What was done until then is done.
+    /// Returns an error if the store does not reply. Completed retries are not undone.
     pub async fn retry(&self, flags: &OutboxRetry) -> Result<BulkResult, CommandFailure> {
         let mut stopped = pin!(tokio::signal::ctrl_c());
         let mut bulk = BulkRun::new("requeued", flags.dry_run, flags.rate);

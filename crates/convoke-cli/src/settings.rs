@@ -1,4 +1,4 @@
-//! Where NATS and Redis are: the defaults, then the file, then the environment and the flags.
+//! Connection settings. The file overrides the defaults, and variables and flags override the file.
 use std::{ffi::OsString, time::Duration};
 
 pub use convoke::Settings;
@@ -11,10 +11,10 @@ const NAMESPACE: &str = "convoke";
 /// The longest time that the server may take to let us in.
 const CONNECT_WAIT: Duration = Duration::from_secs(3);
 
-/// Reads the settings that the nodes have. Each flag takes the place of its variable, whose value it has when it is not given.
+/// Loads the same settings as a node. A flag overrides its environment variable.
 ///
 /// # Errors
-/// A sentence that names the key or the variable.
+/// Returns an error that names the invalid key or variable.
 pub fn load(flags: &Global) -> Result<Settings, CommandFailure> {
     let text = |value: &Option<String>| value.as_ref().map(OsString::from);
     let flag = |variable: &str| match variable {
@@ -40,7 +40,7 @@ pub fn nats(settings: &Settings) -> convoke_nats::Config {
     settings.nats.clone().unwrap_or_default()
 }
 
-/// The same settings with what the operator says of the servers.
+/// Returns the settings with the operator's `--fsync-confirmed` applied.
 #[must_use]
 pub fn confirmed(settings: &Settings, fsync: bool) -> Settings {
     let mut settings = settings.clone();

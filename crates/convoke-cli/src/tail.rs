@@ -12,13 +12,13 @@ use crate::{
     settings::{self, Settings},
 };
 
-/// Listens to events.
+/// A subscription to events.
 #[derive(Debug)]
 pub struct EventTail {
     events: EventSubscription,
 }
 
-/// An event, for people and programs.
+/// An event, prepared for text or JSON output.
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
 pub struct ShownEvent {
@@ -26,20 +26,20 @@ pub struct ShownEvent {
     pub seen_at: Timestamp,
     /// The wire name of the event.
     pub name: String,
-    /// The id of the event. None: a client that gives none published the event.
+    /// The event's ID, or `None` if its publisher set none.
     pub id: Option<String>,
-    /// The node that published the event. None: it was no node.
+    /// The node that published the event, or `None` if another client did.
     pub source: Option<String>,
-    /// The content.
+    /// The payload.
     #[serde(flatten)]
     pub payload: Option<ShownPayload>,
 }
 
 impl EventTail {
-    /// Connects, and listens from now on.
+    /// Connects, and subscribes to new events.
     ///
     /// # Errors
-    /// When the server is away, or a name is no wire name.
+    /// Returns an error if the server is unreachable or a name is not a valid wire name.
     pub async fn open(settings: &Settings, flags: &TailFlags) -> Result<Self, CommandFailure> {
         let client = settings::connect(settings).await?.client_of(&settings.namespace)?;
         Ok(Self { events: client.subscribe(&flags.names).await? })
@@ -48,7 +48,7 @@ impl EventTail {
     /// Waits for the next event.
     ///
     /// # Errors
-    /// When the server does not let us listen, or the connection broke.
+    /// Returns an error if the server denies the subscription or the connection is lost.
     pub async fn next(&mut self) -> Result<ShownEvent, CommandFailure> {
         Ok(ShownEvent::of(self.events.next().await?))
     }

@@ -1,4 +1,4 @@
-//! The way of one message: the runs of its handlers, and of all that followed from it.
+//! Message history: the handler attempts for a message and for every message that it caused.
 use std::{fmt, time::Duration};
 
 use convoke_core::report::{GATHER_FOR, MessageRun, NodeAnswer, NodeQuestion, RunOutcome};
@@ -13,19 +13,19 @@ use crate::{
     table::Table,
 };
 
-/// The way of a message over all services of a namespace.
+/// The history of a message across all services of a namespace.
 #[derive(Debug, Clone, Serialize)]
 #[serde(transparent)]
 pub struct MessageWay {
-    /// The runs, in the order in which they began.
+    /// The attempts, in the order in which they started.
     pub runs: Vec<MessageRun>,
 }
 
 impl MessageWay {
-    /// Asks all nodes what they remember of a message: each remembers its last 4,096 runs, and those that failed longer.
+    /// Collects a message's history from all nodes. Each node keeps its last 4,096 attempts, and older failed ones.
     ///
     /// # Errors
-    /// When the server is away, or no node remembers it.
+    /// Returns an error if the server is unreachable or no node has a record of the message.
     pub async fn of(message: Uuid, settings: &Settings) -> Result<Self, CommandFailure> {
         let client = settings::connect(settings).await?.client_of(&settings.namespace)?;
         let ask = async |id| {

@@ -55,7 +55,7 @@ impl DeadLetter {
     /// Returns `true` if no handler could read the message. Such dead letters may fill only half of the store.
     ///
     /// A replay never counts, because its dead letter was already stored once. An enqueued command that no node settled
-    /// does count: an unreadable command that was nacked for lack of room cannot be told from it.
+    /// does count, because it is indistinguishable from an unreadable command that was nacked for lack of room.
     pub fn is_unreadable(&self) -> bool {
         let undelivered = self.attempts <= 1 || self.subscription == Subscription::Jobs;
         self.handler.is_empty() && self.replays == 0 && undelivered

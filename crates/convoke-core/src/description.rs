@@ -43,7 +43,7 @@ pub struct Described {
     pub handler: String,
     /// The nodes on which each message is handled.
     pub runs: Runs,
-    /// The schedule of a handler that runs by itself, such as `every day at 00:10 UTC`.
+    /// The handler's schedule, if it has one, such as `every day at 00:10 UTC`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
     /// True if the command runs once per idempotency key across all nodes.

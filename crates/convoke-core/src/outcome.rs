@@ -21,7 +21,7 @@ impl fmt::Display for Never {
 }
 impl std::error::Error for Never {}
 
-/// A ready-made refusal, for requests that want no error type of their own.
+/// A ready-made rejection, for requests that need no custom error type.
 ///
 /// ```
 /// # use convoke_core::Rejection;
@@ -37,7 +37,7 @@ impl std::error::Error for Never {}
 pub struct Rejection {
     /// The code for callers that branch on it, such as `warehouse.full`.
     pub code: String,
-    /// The text for a person.
+    /// The human-readable message.
     pub message: String,
     /// The status over HTTP.
     #[serde(default = "unprocessable", skip_serializing_if = "is_unprocessable")]

@@ -305,18 +305,18 @@ pub trait Consume: Send + Sync + 'static {
     }
     /// Reports that all events stored before the consumer started have been handled.
     fn caught_up(&self) {}
-    /// Returns the point from which the node's checkpoint says to continue, or `None` if there is no checkpoint.
+    /// Returns the position at which the node's checkpoint resumes, or `None` if there is no checkpoint.
     ///
-    /// A transport whose events outlive the process asks at each attach, and resumes from the lower of this point and its own. A
+    /// A durable transport calls this at each attach, and resumes from this position or its own, whichever is lower. A
     /// wrapper forwards this method, [`needs_resume`](Self::needs_resume) and [`notice`](Self::notice) together.
     fn resume_point(&self) -> BoxFuture<'static, Option<ResumePoint>> {
         Box::pin(std::future::ready(None))
     }
-    /// Returns `true` if the checkpoint has moved back. Events are handed back until the transport attaches again.
+    /// Returns `true` if the checkpoint has moved back. Events are requeued until the transport attaches again.
     fn needs_resume(&self) -> bool {
         false
     }
-    /// Tells the consumer about a change in its place in the stream. [`save_checkpoint`](Self::save_checkpoint) makes it durable.
+    /// Reports a change in the consumer's stream position. [`save_checkpoint`](Self::save_checkpoint) makes it durable.
     fn notice(&self, notice: StreamNotice) {
         let _ = notice;
     }

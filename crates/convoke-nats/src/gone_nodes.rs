@@ -30,7 +30,7 @@ const PAGES_MAX: usize = 100;
 /// The deadline of one step.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A node that is not running, and what it left in the server. It may be restarting, or gone for good.
+/// A node that is not running but still has state on the server. It may be restarting, or gone for good.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct GoneNode {

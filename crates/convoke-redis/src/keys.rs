@@ -18,11 +18,11 @@ pub(crate) struct StoreKeys {
 /// The keys of one slot of an outbox.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct OutboxKeys {
-    /// The key of the rows that wait, oldest first.
+    /// The key of the waiting rows, oldest first.
     pub rows: String,
     /// The key of the relay's lease.
     pub lease: String,
-    /// The key of the rows that were put aside.
+    /// The key of the quarantined rows.
     pub set_aside: String,
 }
 

@@ -110,7 +110,7 @@ impl Elections {
         lock(&self.poll).term
     }
 
-    /// The node that leads.
+    /// The current leader.
     pub fn leader(&self) -> Option<String> {
         lock(&self.poll).leader.clone()
     }

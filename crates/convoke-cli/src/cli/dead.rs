@@ -9,15 +9,15 @@ use convoke_core::{
 
 use crate::{CommandFailure, dead::LetterSelection};
 
-/// What to do with dead letters.
+/// The subcommands of `dead`.
 #[derive(Debug, Subcommand)]
 pub enum DeadCommand {
     /// Lists dead letters, oldest first.
     List {
-        /// Which ones.
+        /// The filters.
         #[command(flatten)]
         filter: DeadFilter,
-        /// How many.
+        /// The page.
         #[command(flatten)]
         page: ListFlags,
     },
@@ -42,7 +42,7 @@ impl DeadCommand {
     }
 }
 
-/// Which dead letters.
+/// The filters that select dead letters.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub struct DeadFilter {
     /// Only dead letters of this service.
@@ -65,7 +65,7 @@ pub struct DeadFilter {
     pub younger_than: Option<Duration>,
 }
 
-/// A part of a list.
+/// The pagination flags.
 #[derive(Debug, Clone, Args)]
 pub struct ListFlags {
     /// The maximum number to list, up to 1000.
@@ -76,13 +76,13 @@ pub struct ListFlags {
     pub after: u64,
 }
 
-/// To many dead letters at once.
+/// The flags of `dead replay` and `dead drop`.
 #[derive(Debug, Clone, Default, Args)]
 pub struct BulkFlags {
     /// The dead letters' numbers, as shown by `list`. Default: all that match the filters. Without numbers or filters, `--yes`
     /// is required.
     pub numbers: Vec<u64>,
-    /// Which ones.
+    /// The filters.
     #[command(flatten)]
     pub filter: DeadFilter,
     /// Counts the dead letters without changing anything.
@@ -118,10 +118,10 @@ impl DeadFilter {
 }
 
 impl BulkFlags {
-    /// What it is done to.
+    /// Returns the selected dead letters.
     ///
     /// # Errors
-    /// When both numbers and filters are there, and when there are none of both and nobody said `--yes`.
+    /// Returns an error if both numbers and filters are given, or if neither is given without `--yes`.
     pub fn which(&self) -> Result<LetterSelection, CommandFailure> {
         let filtered = self.filter != DeadFilter::default();
         match (&*self.numbers, filtered) {

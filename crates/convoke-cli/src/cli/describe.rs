@@ -30,7 +30,7 @@ pub struct DescribeFlags {
     pub format: DescriptionFormat,
 }
 
-/// What to do with the contracts of a service.
+/// The subcommands of `contracts`.
 #[derive(Debug, Subcommand)]
 pub enum ContractsCommand {
     /// Checks for breaking changes, and prints one line for each.

@@ -1,13 +1,13 @@
-//! What `send`, `query`, `publish` and `tail` are told.
+//! The flags of `send`, `query`, `publish` and `tail`.
 use std::{num::NonZeroU64, time::Duration};
 
 use clap::Args;
 use convoke_core::backend::duration;
 
-/// The longest time that a command may wait for an answer.
+/// The longest time that a command can wait for a reply.
 pub const TIMEOUT_MAX: Duration = Duration::from_hours(24);
 
-/// A message, and how long to wait for what comes of it.
+/// A message and its timeout.
 #[derive(Debug, Clone, Args)]
 pub struct MessageFlags {
     /// The wire name, such as orders.place.v1.
@@ -22,7 +22,7 @@ pub struct MessageFlags {
     pub timeout: Option<Duration>,
 }
 
-/// Which events are shown.
+/// The flags of `tail`.
 #[derive(Debug, Clone, Default, Args)]
 pub struct TailFlags {
     /// The wire names of the events, such as orders.placed.v1. Default: all events in the namespace.

@@ -1,4 +1,4 @@
-//! One thing done to many letters.
+//! Replays or drops many dead letters.
 
 use std::pin::pin;
 
@@ -14,10 +14,10 @@ use crate::{
     cli::BulkFlags,
 };
 
-/// Hands letters to whom gave them up.
+/// Replays dead letters to the handlers that failed.
 ///
 /// # Errors
-/// When the server does not answer. What was done until then is done.
+/// Returns an error if the server does not reply. Completed replays are not undone.
 pub async fn replay(
     desk: &DeadLetterDesk,
     which: &LetterSelection,
@@ -29,7 +29,7 @@ pub async fn replay(
 /// Replays dead letters as [`replay`] does, but runs per-node handlers on `node` instead of the node that failed.
 ///
 /// # Errors
-/// If the server does not reply. What was replayed until then stays replayed.
+/// Returns an error if the server does not reply. Completed replays are not undone.
 pub async fn replay_on(
     desk: &DeadLetterDesk,
     which: &LetterSelection,
@@ -39,10 +39,10 @@ pub async fn replay_on(
     run(desk, LetterAction::Replay { node: Some(node) }, which, flags).await
 }
 
-/// Takes letters away for good.
+/// Deletes dead letters permanently.
 ///
 /// # Errors
-/// When the server does not answer. What was done until then is done.
+/// Returns an error if the server does not reply. Completed deletions are not undone.
 pub async fn discard(
     desk: &DeadLetterDesk,
     which: &LetterSelection,

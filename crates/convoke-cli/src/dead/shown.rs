@@ -10,31 +10,31 @@ const WIDTH: usize = 80;
 /// Behind a letter's number.
 const MARGIN: usize = 10;
 
-/// A letter, for people and programs.
+/// A dead letter, prepared for text or JSON output.
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
 pub struct ShownLetter {
-    /// Names it in commands; later ones are higher.
+    /// The number that identifies it in commands. Later dead letters have higher numbers.
     pub number: u64,
-    /// The time at which the letter was stored.
+    /// The time at which the dead letter was stored.
     pub dead_lettered_at: Timestamp,
-    /// The service whose handler gave up.
+    /// The service whose handler failed.
     pub service: String,
     /// The message's wire name.
     pub name: String,
-    /// The handler that gave up; empty when it was none, as for a message that could not be read.
+    /// The handler that failed. It is empty if no handler ran, as for an undecodable message.
     pub handler: String,
     /// The node it ran on.
     pub node: String,
-    /// Whom a replay goes to: `node.<node>`, `group.<group>` or `jobs.all`.
+    /// The target of a replay: `node.<node>`, `group.<group>` or `jobs.all`.
     pub target: String,
     /// The message's id.
     pub message_id: String,
-    /// The number of times that the message ran and faulted.
+    /// The number of failed attempts.
     pub attempts: u32,
-    /// The number of times that the letter was replayed before.
+    /// The number of earlier replays.
     pub replays: u32,
-    /// The error and what caused it.
+    /// The error and its causes.
     pub errors: Vec<String>,
     /// The W3C trace context the message travelled with.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -42,18 +42,18 @@ pub struct ShownLetter {
     /// The headers of the sender.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub headers: Vec<(String, String)>,
-    /// The content, when it was asked for.
+    /// The payload, if it was requested.
     #[serde(flatten)]
     pub payload: Option<ShownPayload>,
 }
 
-/// Some of the letters, oldest first.
+/// One page of dead letters, oldest first.
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
 pub struct ShownPage {
-    /// The letters, without their content.
+    /// The dead letters, without their payloads.
     pub letters: Vec<ShownLetter>,
-    /// The value of `--after` for the next page. None: there is no next page.
+    /// The value of `--after` for the next page, or `None` on the last page.
     pub next: Option<u64>,
 }
 

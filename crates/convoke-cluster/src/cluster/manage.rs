@@ -25,7 +25,7 @@ pub struct MemberInfo {
     pub member: Member,
     /// The member's role: whether it votes.
     pub role: Role,
-    /// True if the member leads.
+    /// Whether the member is the leader.
     pub leads: bool,
 }
 

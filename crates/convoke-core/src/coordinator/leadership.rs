@@ -31,14 +31,14 @@ pub struct LeaderInfo {
     pub term: u64,
 }
 
-/// A fence for a leader's work. It grows with each leader and with each confirmation, so a store that remembers the
-/// greatest it saw can refuse what a former leader writes late.
+/// A fencing token for a leader's work. It increases with each leader and each confirmation. A store that
+/// keeps the highest token it has seen can therefore reject late writes from a former leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub struct Fence {
-    /// The leader's term. Greater than that of every leader before.
+    /// The leader's term, which is greater than that of every earlier leader.
     pub term: u64,
-    /// The place up to which the cluster's log reached when leadership was confirmed. Never goes back.
+    /// The index of the cluster's log when leadership was confirmed. It never decreases.
     pub index: u64,
 }
 

@@ -248,7 +248,7 @@ pub enum RelayOwner {
     Yours {
         /// The lease's fencing token.
         fence: u64,
-        /// The place of each row, in their order.
+        /// The position of each row, in order.
         places: Vec<String>,
     },
     /// The committing relay must take the slot first, because earlier rows are waiting.
@@ -291,7 +291,7 @@ pub struct RowBatch {
 /// The result of relaying one row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RowResult {
-    /// The place of the row.
+    /// The position of the row.
     pub place: String,
     /// If the broker permanently rejected the row, the reason. The row is then quarantined instead of
     /// removed.

@@ -1,11 +1,11 @@
-//! What a transport and a consumer tell each other about their place in the event stream.
+//! The stream positions and notices that a transport and a consumer exchange.
 use std::time::SystemTime;
 
 use super::Position;
 
 /// An event's position, with the time at which the broker stored it.
 ///
-/// A stream that is restored from a backup reuses sequence numbers. The time tells the new events from the old ones.
+/// A stream that is restored from a backup reuses sequence numbers. The time distinguishes new events from old ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamMark {
