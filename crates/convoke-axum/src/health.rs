@@ -122,7 +122,8 @@ struct LoggedProblems(Mutex<(String, Option<Instant>)>);
 
 impl LoggedProblems {
     fn hears(&self, health: &Health) {
-        let problem = health.dependencies.iter().any(|dependency| dependency.problem.is_some());
+        let problem =
+            health.dependencies.iter().any(|dependency| dependency.problem.is_some() && !dependency.past);
         let text = if problem && !health.stopping { health.to_string() } else { String::new() };
         if self.is_due(&text) {
             warn!(health = %redacted(&text), "a dependency of this node is unhealthy");

@@ -143,7 +143,7 @@ impl fmt::Display for BulkResult {
         if self.dry_run {
             return write!(f, "{wanted} would be {what}");
         }
-        write!(f, "{done} of {wanted} {what}")?;
+        write!(f, "{} of {wanted} {what}", done.saturating_sub(self.waiting))?;
         if *gone > 0 {
             write!(f, ", {gone} were gone")?;
         }

@@ -39,7 +39,7 @@ pub async fn remove_gone_nodes(
     gone.retain(|gone| flags.nodes.is_empty() || flags.nodes.contains(&gone.node));
     let unknown = flags.nodes.iter().filter(|node| gone.iter().all(|gone| gone.node != **node));
     let errors = unknown
-        .map(|node| format!("failed to remove node {node}: it is running, or has left nothing behind"));
+        .map(|node| format!("failed to remove node {node}: it is running, unknown or already removed; `convoke prune --dry-run` lists the nodes that are gone"));
     let mut result =
         PruneResult { dry_run: flags.dry_run, errors: errors.collect(), ..PruneResult::default() };
     for node in gone {

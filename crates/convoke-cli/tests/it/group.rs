@@ -48,10 +48,17 @@ async fn a_group_is_shown_and_reads_again_from_the_time_to_which_it_is_rewound()
     group(&["status", "--service", "seats"]).ended(0).said(&["no consumer groups"]);
     group(&["rewind", "tickets", "mail", "--to", &between]).ended(2).said(&["has no such group"]);
     group(&["rewind", "tickets", "billing", "--to", "yesterday"]).ended(2);
+    group(&["rewind", "tickets", "billing", "--to", "2999-01-01T00:00:00Z"])
+        .ended(2)
+        .said(&["in the future"]);
     node.stop().await;
+    group(&["rewind", "tickets", "billing", "--to", &between]).ended(0).said(&["reads again from event 2"]);
+    assert_eq!(group(&["status", "--output", "json"]).ended(0).json()["groups"][0]["waiting"], 1);
 
     let _node = start("after").await; // its store has lost the claims
-    group(&["rewind", "tickets", "billing", "--to", &between]).ended(0).said(&["reads again from event 2"]);
     eventually("the second one is handled again", || async { billed.borrow().len() == 3 }).await;
     assert_eq!(billed.borrow()[2], 2);
+    group(&["rewind", "tickets", "billing", "--to", "2020-01-01T00:00:00Z"]).ended(0);
+    eventually("the running node handles the first one", || async { billed.borrow().len() == 4 }).await;
+    assert_eq!(billed.borrow()[3], 1);
 }

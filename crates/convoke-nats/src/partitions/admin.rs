@@ -43,7 +43,7 @@ pub struct GroupStatus {
     pub nodes: Vec<String>,
     /// The wire names of the events that it reads.
     pub events: Vec<String>,
-    /// The number of events that it has not acknowledged.
+    /// The number of events that it has not acknowledged. Until its nodes apply a rewind, this counts events of all types.
     pub waiting: u64,
     /// The group has settled every event that was stored before this time. `None` if no event is waiting.
     pub settled_until: Option<SystemTime>,
@@ -73,11 +73,15 @@ impl ConsumerGroups {
                 .flat_map(|record| record.ranges.iter().filter_map(|range| range.owner.as_deref()));
             let nodes: BTreeSet<_> =
                 owners.filter_map(|owner| owner.split('/').next()).map(str::to_owned).collect();
-            let next = consumers
-                .iter()
-                .filter(|info| info.waiting() > 0)
-                .map(ConsumerInfo::next_unacknowledged)
-                .min();
+            let pending = |info| record.as_ref()?.selection.pending_rewind(info);
+            let rewound_to = consumers.iter().filter_map(pending).min();
+            let busy = consumers.iter().filter(|info| info.waiting() > 0);
+            let next = busy.map(ConsumerInfo::next_unacknowledged).chain(rewound_to).min();
+            let mut waiting = consumers.iter().map(ConsumerInfo::waiting).sum();
+            if let Some(from) = rewound_to {
+                let end = self.events().info().await.map_err(unreadable)?.state.last_seq + 1;
+                waiting = end.saturating_sub(from).max(waiting);
+            }
             let oldest = match next {
                 Some(next) => self.events().next(next).await.map_err(unreadable)?,
                 None => None,
@@ -87,7 +91,7 @@ impl ConsumerGroups {
                 group,
                 nodes: nodes.into_iter().collect(),
                 events: record.map(|record| record.selection.names).unwrap_or_default(),
-                waiting: consumers.iter().map(ConsumerInfo::waiting).sum(),
+                waiting,
                 settled_until: oldest.map(|(_, stored)| stored),
             });
         }
@@ -100,8 +104,12 @@ impl ConsumerGroups {
     /// an earlier `time` than necessary is safe. Events that were dead-lettered have no record, and run again.
     ///
     /// # Errors
-    /// If there is no such group, if nodes of storage format 2 read it last, or if JetStream is unavailable.
+    /// If `time` is in the future, if there is no such group, if nodes of storage format 2 read it last, or if JetStream is
+    /// unavailable.
     pub async fn rewind(&self, service: &str, group: &str, time: SystemTime) -> Result<RewoundGroup, Error> {
+        if time > SystemTime::now() {
+            return Err(Error::config(format!("failed to rewind group {group}: the time is in the future")));
+        }
         let unknown = || {
             Error::config(format!(
                 "failed to rewind group {group}: service {service} has no such group; see `convoke group status`"
