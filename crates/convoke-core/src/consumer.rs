@@ -11,7 +11,15 @@ mod parking;
 mod replay;
 mod retry;
 
-use std::{collections::HashMap, ops::RangeInclusive, sync::Arc, time::SystemTime};
+use std::{
+    collections::HashMap,
+    ops::RangeInclusive,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::SystemTime,
+};
 
 use futures_util::future::join_all;
 use tracing::error;
@@ -37,6 +45,8 @@ pub(crate) struct ConsumerHandlers {
     pub(crate) handlers: HashMap<&'static str, Vec<EndpointServer>>,
     order: KeyOrder,
     checkpoint: Option<NodeCheckpoint>,
+    /// Events up to this sequence number may have been handled before the store was restored.
+    repeats_until: AtomicU64,
 }
 
 /// A message with one of its handlers.
@@ -105,7 +115,14 @@ impl ConsumerHandlers {
             StreamGaps::register(&node.identity.node, &subscription);
         }
         let checkpoint = (subscription == Subscription::Node).then(|| NodeCheckpoint::new(&node));
-        Self { node, subscription, handlers, order: KeyOrder::default(), checkpoint }
+        Self {
+            node,
+            subscription,
+            handlers,
+            order: KeyOrder::default(),
+            checkpoint,
+            repeats_until: AtomicU64::new(0),
+        }
     }
 
     /// Reads the message for each of its handlers and takes its turn among those of its key. No await: calls come in
@@ -360,14 +377,21 @@ impl Consume for ConsumerService {
         Box::pin(async move { consumer.checkpoint.as_ref()?.resume_point(&consumer.node).await })
     }
 
+    fn handlers(&self) -> Vec<String> {
+        self.0.handlers.values().flatten().map(|server| server.endpoint.info.title.to_string()).collect()
+    }
+
     fn needs_resume(&self) -> bool {
         self.0.checkpoint.as_ref().is_some_and(NodeCheckpoint::needs_resume)
     }
 
     fn notice(&self, notice: StreamNotice) {
-        let ConsumerHandlers { node, subscription, checkpoint, .. } = &*self.0;
+        let ConsumerHandlers { node, subscription, checkpoint, repeats_until, .. } = &*self.0;
         match (notice, checkpoint) {
             (StreamNotice::Gap(gap), _) => node.gaps.report(&node.identity.node, subscription, gap),
+            (StreamNotice::Repeats(until), _) => {
+                repeats_until.fetch_max(until.sequence, Ordering::Relaxed);
+            }
             (notice, Some(checkpoint)) => checkpoint.notice(notice),
             (_, None) => {}
         }

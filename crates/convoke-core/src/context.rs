@@ -1,4 +1,5 @@
 mod carried;
+mod repeats;
 mod staged;
 mod steps;
 mod waits;
@@ -48,6 +49,8 @@ pub struct Context {
     staged: OnceLock<Box<Mutex<StagedMessages>>>, // made on first use: most handlers stage nothing
     place: OutcomeRecord,
     replayed: bool,
+    /// True if the event may have been handled before the store was restored.
+    may_repeat: bool,
     steps: OnceLock<Box<RunSteps>>, // made on first use, as those that are staged
 }
 
@@ -78,6 +81,7 @@ impl Context {
             staged: OnceLock::new(),
             place: OutcomeRecord::Free,
             replayed: false,
+            may_repeat: false,
             steps: OnceLock::new(),
         }
     }

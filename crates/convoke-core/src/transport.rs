@@ -312,6 +312,11 @@ pub trait Consume: Send + Sync + 'static {
     fn resume_point(&self) -> BoxFuture<'static, Option<ResumePoint>> {
         Box::pin(std::future::ready(None))
     }
+    /// Returns the names of the consumer's handlers. They differ between the members of a group during a deployment, and the
+    /// transport then prefers a member that has all of them.
+    fn handlers(&self) -> Vec<String> {
+        Vec::new()
+    }
     /// Returns `true` if the checkpoint has moved back. Events are requeued until the transport attaches again.
     fn needs_resume(&self) -> bool {
         false

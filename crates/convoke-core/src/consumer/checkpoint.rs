@@ -152,7 +152,7 @@ impl NodeCheckpoint {
             }
             StreamNotice::Replaced(from) => state.progress.replace(from),
             StreamNotice::Skipped(position) => state.progress.skip(position),
-            StreamNotice::Gap(_) => return,
+            StreamNotice::Gap(_) | StreamNotice::Repeats(_) => return,
         }
         state.changes += 1;
     }

@@ -1,5 +1,8 @@
 //! Runs of a handler until it succeeds or gives up, and what is kept when it does.
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use tokio::time::Instant;
 use tracing::{error, warn};
@@ -214,6 +217,9 @@ impl ConsumerHandlers {
         cx.set_attempts_before(attempt.before);
         cx.set_leading(attempt.fence);
         cx.set_replayed(work.arrived.replay.is_some());
+        cx.set_may_repeat(
+            incoming.position.is_some_and(|at| at.sequence <= self.repeats_until.load(Ordering::Relaxed)),
+        );
         if let Some(OwnedClaim { key, holder, message_id, fingerprint, .. }) = claim {
             cx.set_claim(holder.fence, *message_id);
             if self.subscription == Subscription::Jobs {

@@ -218,7 +218,10 @@ impl HandlerEndpoint {
         }
         if rejected {
             cx.take_staged();
-        } else if !cx.commits_later() {
+            return Ok(());
+        }
+        cx.discard_published().await;
+        if !cx.commits_later() {
             let staged = cx.take_staged();
             if !staged.is_empty() {
                 self.note_staged();

@@ -69,14 +69,14 @@ pub(super) fn start(
     spec: ConsumeSpec,
     consume: Arc<dyn Consume>,
 ) {
-    dead_letters::start(bus, membership, &spec, &consume);
+    let id = bus.reader_id();
+    dead_letters::start(bus, membership, &spec, &consume, id);
     if spec.subscription == Subscription::Jobs {
         return jobs::start(bus, membership, spec, consume);
     }
     let durable = durable(&membership.identity, &spec.subscription);
     let in_partitions = matches!(spec.subscription, Subscription::Group(_));
     let log = &bus.events;
-    let id = bus.reader_id();
     if spec.subscription == Subscription::View
         && let Some(oldest) = log.begins_at()
     {
@@ -91,7 +91,16 @@ pub(super) fn start(
             cursors.entry(name.clone()).or_insert(DurableCursor { next, ..DurableCursor::default() });
         cursor.readers.insert(id);
         let next = cursor.next;
-        let skipped = if in_partitions { cursor.versions.join(id, &names) } else { Vec::new() };
+        let skipped = if in_partitions {
+            cursor.versions.join(id, &names, consume.handlers().into_iter().collect())
+        } else {
+            Vec::new()
+        };
+        if let Some(first) =
+            skipped.iter().map(|(_, first)| *first).min().filter(|first| *first < log.first())
+        {
+            consume.notice(StreamNotice::Gap(StreamGap::Expired { first, last: log.first() - 1 }));
+        }
         for (sequence, partition) in skipped.into_iter().flat_map(|(name, first)| log.find(name, first..next))
         {
             cursor.queue(sequence, partition);
@@ -114,7 +123,7 @@ pub(super) fn start(
 }
 
 /// Under which name its place among the events is kept; a view has none.
-fn durable(node: &NodeIdentity, subscription: &Subscription) -> Option<String> {
+pub(super) fn durable(node: &NodeIdentity, subscription: &Subscription) -> Option<String> {
     match subscription {
         Subscription::Node => Some(format!("{}__{}", node.service, node.node)),
         Subscription::Group(group) => Some(format!("{}__group__{group}", node.service)),

@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use super::{
     bus::BusHub,
-    consumer::begin,
+    consumer::{begin, durable},
     log::LOG_MAX,
     member::{BusMembership, PendingItem},
 };
@@ -230,6 +230,8 @@ struct BusReplayer {
     bus: Arc<BusHub>,
     membership: Arc<BusMembership>,
     places: HashSet<String>,
+    /// The name of the subscription's cursor, and this node's reader of it.
+    member: Option<(String, u64)>,
     consume: Arc<dyn Consume>,
     slots: Arc<Semaphore>,
 }
@@ -240,6 +242,7 @@ pub(super) fn start(
     membership: &Arc<BusMembership>,
     spec: &ConsumeSpec,
     consume: &Arc<dyn Consume>,
+    reader: u64,
 ) {
     let identity = &membership.identity;
     let places: HashSet<_> = match &spec.subscription {
@@ -256,8 +259,9 @@ pub(super) fn start(
     }
     drop(state);
     let slots = Arc::new(Semaphore::new(spec.in_flight_max.clamp(1, LOG_MAX)));
+    let member = durable(identity, &spec.subscription).map(|cursor| (cursor, reader));
     let (bus, membership, consume) = (bus.clone(), membership.clone(), consume.clone());
-    tokio::spawn(BusReplayer { bus, membership, places, consume, slots }.run());
+    tokio::spawn(BusReplayer { bus, membership, places, member, consume, slots }.run());
 }
 
 impl BusReplayer {
@@ -285,6 +289,15 @@ impl BusReplayer {
         }
     }
 
+    fn is_ours(&self, letter: &DeadLetter) -> bool {
+        let Some((cursor, reader)) = &self.member else { return true };
+        self.bus
+            .cursors
+            .lock()
+            .get(cursor)
+            .is_none_or(|cursor| cursor.versions.replays(*reader, &letter.message.name))
+    }
+
     /// Counted as under way before it is out of the queue: whoever waits for rest sees one or the other.
     fn take(&self) -> Option<(ReturningLetter, [PendingItem; 2])> {
         let mut state = self.bus.letters.lock();
@@ -292,7 +305,8 @@ impl BusReplayer {
             .waiting
             .iter_mut()
             .filter(|(place, queue)| !queue.is_empty() && self.places.contains(*place));
-        let back = own.min_by_key(|(place, _)| *place)?.1.pop_front()?;
+        let back =
+            own.min_by_key(|(place, _)| *place)?.1.pop_front_if(|back| self.is_ours(&back.letter.letter))?;
         state.take(back.letter.number); // it was kept if the replay had to wait
         Some((back, [self.bus.pending.enter(), self.membership.in_hand.enter()]))
     }

@@ -10,6 +10,7 @@ use super::log::BusLog;
 #[derive(Debug, Default, Clone)]
 pub(super) struct GroupVersions {
     names: HashMap<u64, HashSet<&'static str>>,
+    handlers: HashMap<u64, HashSet<String>>,
     is_mixed: bool,
     /// For each name, the first event that was skipped because no member had a handler for it.
     skipped: HashMap<&'static str, u64>,
@@ -17,14 +18,22 @@ pub(super) struct GroupVersions {
 
 impl GroupVersions {
     /// Adds a member. Returns the names of which it has to catch up, each with its first event.
-    pub(super) fn join(&mut self, reader: u64, names: &HashSet<&'static str>) -> Vec<(&'static str, u64)> {
+    pub(super) fn join(
+        &mut self,
+        reader: u64,
+        names: &HashSet<&'static str>,
+        handlers: HashSet<String>,
+    ) -> Vec<(&'static str, u64)> {
         self.is_mixed |= self.names.values().any(|other| other != names);
+        self.is_mixed |= self.handlers.values().any(|other| *other != handlers);
+        self.handlers.insert(reader, handlers);
         self.names.insert(reader, names.clone());
         self.skipped.extract_if(|name, _| names.contains(name)).collect()
     }
 
     pub(super) fn leave(&mut self, reader: u64) {
         self.names.remove(&reader);
+        self.handlers.remove(&reader);
     }
 
     pub(super) fn is_handled(&self, name: &str) -> bool {
@@ -34,6 +43,19 @@ impl GroupVersions {
     pub(super) fn skip(&mut self, name: &'static str, sequence: u64) {
         let first = self.skipped.entry(name).or_insert(sequence);
         *first = sequence.min(*first);
+    }
+
+    /// The members that handle a name, except those whose handlers are only part of another one's.
+    fn best_for(&self, name: &str) -> BTreeSet<u64> {
+        let able = || self.handlers.iter().filter(|(reader, _)| self.names[reader].contains(name));
+        let is_best =
+            |ours: &HashSet<String>| !able().any(|(_, theirs)| theirs != ours && theirs.is_superset(ours));
+        able().filter(|(_, handlers)| is_best(handlers)).map(|(reader, _)| *reader).collect()
+    }
+
+    /// Returns `true` if a member may take a replayed dead letter. Only one does, which keeps replays in order.
+    pub(super) fn replays(&self, reader: u64, name: &str) -> bool {
+        self.best_for(name).first().is_none_or(|first| *first == reader)
     }
 
     /// The readers that may take an event: those with a handler for it, or else all, so that one of them skips it.
@@ -46,13 +68,7 @@ impl GroupVersions {
         let name =
             self.is_mixed.then(|| events.get(sequence).ok()).flatten().map(|(_, (_, event))| event.name);
         match name.filter(|name| self.is_handled(name)) {
-            Some(name) => Cow::Owned(
-                self.names
-                    .iter()
-                    .filter(|(_, names)| names.contains(name))
-                    .map(|(reader, _)| *reader)
-                    .collect(),
-            ),
+            Some(name) => Cow::Owned(self.best_for(name)),
             None => Cow::Borrowed(readers),
         }
     }

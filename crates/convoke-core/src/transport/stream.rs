@@ -52,6 +52,9 @@ pub enum StreamNotice {
     Replaced(Position),
     /// The transport dead-lettered this event without delivering it.
     Skipped(Position),
+    /// Events up to this one may have been handled before the store lost their records. What their handlers staged may be in
+    /// the stream already.
+    Repeats(Position),
     /// Events were lost, or are delivered again. An operator has to know.
     Gap(StreamGap),
 }

@@ -1,6 +1,6 @@
 //! Makes sure that the server has the consumer, under its fixed name.
 
-use convoke_core::backend::transport::Subscription;
+use convoke_core::backend::transport::{Position, StreamNotice, Subscription};
 use serde_json::{Value, json};
 
 use super::{
@@ -65,6 +65,10 @@ impl EventConsumer {
     ) -> AttachedConsumer {
         (cursor.epoch, cursor.newest) = (Some(stream.epoch()), stream.newest());
         cursor.caught_up.aim(info.waiting(), stream.state.last_seq);
+        let sequence = info.repeats_until(false);
+        if sequence >= info.next_unacknowledged() {
+            self.consume.notice(StreamNotice::Repeats(Position { epoch: stream.epoch(), sequence }));
+        }
         let (kept, shared) =
             (stream.first_kept()..=stream.state.last_seq, self.partitions == ConsumerPartitions::Unkeyed);
         AttachedConsumer {

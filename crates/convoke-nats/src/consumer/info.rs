@@ -6,6 +6,9 @@ use serde_json::Value;
 /// Metadata: no event up to this sequence number is still to be delivered. Consumers of format 2 lack it.
 pub(super) const READ_UNTIL: &str = "convoke-read-until";
 
+/// Metadata: events up to this sequence number were delivered before a rewind or a restore of the store.
+pub(super) const REPEATS_UNTIL: &str = "convoke-repeats-until";
+
 /// A consumer's configuration and progress.
 #[derive(Debug, Default, Deserialize)]
 pub(crate) struct ConsumerInfo {
@@ -44,6 +47,12 @@ impl ConsumerInfo {
 
     pub(crate) fn read_until(&self) -> Option<u64> {
         self.metadata(READ_UNTIL)
+    }
+
+    /// The last event that a successor delivers for a second time, depending on whether that one goes back.
+    pub(super) fn repeats_until(&self, goes_back: bool) -> u64 {
+        let delivered = self.delivered.stream_seq.max(self.next_unacknowledged() - 1);
+        self.metadata(REPEATS_UNTIL).unwrap_or(0).max(if goes_back { delivered } else { 0 })
     }
 
     /// The subjects that it reads, sorted.

@@ -9,7 +9,10 @@ use convoke_core::backend::transport::{
 };
 use serde_json::json;
 
-use super::{AttachedConsumer, ConsumerCursor, ConsumerInfo, EventConsumer, info::READ_UNTIL};
+use super::{
+    AttachedConsumer, ConsumerCursor, ConsumerInfo, EventConsumer,
+    info::{READ_UNTIL, REPEATS_UNTIL},
+};
 use crate::{
     Error,
     declare::StreamInfo,
@@ -65,13 +68,15 @@ impl EventConsumer {
         let prefix = format!("{}=", self.name);
         let before = self.generations(&stream, &prefix).await?;
         let saved = checkpoint.map(|checkpoint| checkpoint.next.sequence);
-        let (mut crashes, mut acknowledged) = (0, 0);
+        let (mut crashes, mut acknowledged, mut repeats_until) = (0, 0, 0);
         let (next, read_until) = if let Some(last) = before.last() {
             let previous = self.progress(&stream, &format!("{prefix}{last}")).await?;
             let resumption = self.resumption(&stream, &previous, cursor).await?;
             (crashes, cursor.suspects_until) = (resumption.crashes, resumption.suspects_until);
             let skips_culprit = resumption.start > previous.next_unacknowledged();
-            match saved.filter(|saved| *saved < resumption.start && !skips_culprit) {
+            let behind = saved.filter(|saved| *saved < resumption.start && !skips_culprit);
+            repeats_until = previous.repeats_until(behind.is_some());
+            match behind {
                 Some(saved) => {
                     acknowledged = resumption.start.min(replaced_from.unwrap_or(u64::MAX));
                     (saved, previous.read_until().map(|_| 0))
@@ -92,7 +97,11 @@ impl EventConsumer {
         config["deliver_policy"] = "by_start_sequence".into();
         config["opt_start_seq"] = start.into();
         let read_until = read_until.unwrap_or(state.state.last_seq);
-        config["metadata"] = json!({CRASHES: crashes.to_string(), READ_UNTIL: read_until.to_string()});
+        config["metadata"] = json!({
+            CRASHES: crashes.to_string(),
+            READ_UNTIL: read_until.to_string(),
+            REPEATS_UNTIL: repeats_until.to_string(),
+        });
         let info = self.write(&stream, &name, config, "create").await?;
         for older in before {
             self.remove(&stream, &format!("{prefix}{older}")).await?;

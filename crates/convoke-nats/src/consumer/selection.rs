@@ -5,12 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use convoke_core::backend::transport::{StreamGap, StreamNotice};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{
     EventConsumer,
-    info::{ConsumerInfo, READ_UNTIL},
+    info::{ConsumerInfo, READ_UNTIL, REPEATS_UNTIL},
 };
 use crate::{
     Error,
@@ -20,6 +21,8 @@ use crate::{
 
 /// Metadata: the positions of the types that are not at the consumer's own position.
 const POSITIONS: &str = "convoke-positions";
+/// Metadata: for each type that is no longer read, the first sequence number that may be an unread event of it.
+const UNREAD_FROM: &str = "convoke-unread-from";
 /// Metadata: the id of the last rewind that was applied.
 const REWIND: &str = "convoke-rewind";
 
@@ -83,9 +86,12 @@ impl EventConsumer {
         replaced_from: Option<u64>,
     ) -> Result<Value, Error> {
         let (mut positions, mut start, mut read_until) = (BTreeMap::new(), stream.first_kept(), 0);
+        let (mut unread_from, mut repeats_until) = (BTreeMap::new(), 0);
         if let Some(previous) = previous {
             let next =
                 self.start_within(stream, previous.next_unacknowledged(), previous.read_until()).await?;
+            unread_from = self.unread_from(stream, previous, selection, next);
+            repeats_until = previous.repeats_until(selection.pending_rewind(previous).is_some());
             positions = TypePositions::of(previous).0;
             for name in self.names_of(previous) {
                 let position = positions.entry(name.to_owned()).or_default();
@@ -109,10 +115,32 @@ impl EventConsumer {
         config["opt_start_seq"] = start.into();
         config["metadata"] = json!({
             READ_UNTIL: read_until.to_string(),
+            REPEATS_UNTIL: repeats_until.to_string(),
+            UNREAD_FROM: json!(unread_from).to_string(),
             POSITIONS: json!(positions).to_string(),
             REWIND: json!(selection.rewind.map(|rewind| rewind.id)).to_string(),
         });
         Ok(config)
+    }
+
+    /// Notes where the types that are dropped were last read. Reports a gap if a type returns after the stream has passed that.
+    fn unread_from(
+        &self,
+        stream: &StreamInfo,
+        previous: &ConsumerInfo,
+        selection: &GroupSelection,
+        next: u64,
+    ) -> BTreeMap<String, u64> {
+        let mut unread_from: BTreeMap<String, u64> = previous.metadata(UNREAD_FROM).unwrap_or_default();
+        let returning = selection.names.iter().filter_map(|name| unread_from.remove(name));
+        if let Some(first) = returning.min().filter(|first| *first < stream.first_kept()) {
+            self.consume
+                .notice(StreamNotice::Gap(StreamGap::Expired { first, last: stream.first_kept() - 1 }));
+        }
+        let from = if previous.waiting() == 0 { stream.state.last_seq + 1 } else { next };
+        let dropped = self.names_of(previous).into_iter().map(str::to_owned);
+        unread_from.extend(dropped.filter(|name| !selection.names.contains(name)).map(|name| (name, from)));
+        unread_from
     }
 
     /// The first event before `next` that is not handled, or `next`. Looking it up saves reading the stream again for a type

@@ -8,6 +8,8 @@ use super::assignment::PartitionAssignment;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct MembersView {
     pub(super) me: String,
+    /// The names of our handlers.
+    pub(super) handlers: BTreeSet<String>,
     /// The members that are there, ourselves among them, and whether they take ranges.
     pub(super) members: BTreeMap<String, bool>,
     /// The members that were named in the record a moment ago, and may not have spoken yet.
@@ -61,7 +63,11 @@ impl PartitionAssignment {
     pub(super) fn planned(&self, view: &MembersView, ours: &[String]) -> Self {
         let mut plan = self.clone();
         plan.selection.names = self.names(view, ours);
-        if plan.selection.names != self.selection.names {
+        plan.handlers.retain(|handler| !view.of_one_mind || view.handlers.contains(handler));
+        if view.all_follow_positions() && !view.leaving {
+            plan.handlers.extend(view.handlers.iter().cloned());
+        }
+        if plan.selection.names != self.selection.names || plan.handlers != self.handlers {
             plan.restart_ranges();
         }
         plan.selection.mixed |= !view.has_format_2 && !plan.is_covered_by(ours);

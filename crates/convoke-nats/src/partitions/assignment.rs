@@ -1,3 +1,5 @@
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -12,6 +14,9 @@ pub(crate) const RANGES: usize = 16;
 pub(crate) struct PartitionAssignment {
     #[serde(flatten)]
     pub(super) selection: GroupSelection,
+    /// The union of the members' handlers.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) handlers: BTreeSet<String>,
     pub(super) ranges: Vec<PartitionRange>,
 }
 
@@ -33,6 +38,7 @@ impl PartitionAssignment {
     pub(super) fn new(names: Vec<String>, first_generation: u64) -> Self {
         Self {
             selection: GroupSelection { names, ..GroupSelection::default() },
+            handlers: BTreeSet::new(),
             ranges: vec![
                 PartitionRange { generation: first_generation, ..PartitionRange::default() };
                 RANGES

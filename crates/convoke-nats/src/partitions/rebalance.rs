@@ -1,13 +1,18 @@
 //! One node's part in a group: agrees with the others, through a record on NATS, who reads which range, and reads its own.
 
 mod rollout;
+mod standby;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use async_nats::{Message, Subscriber, header::NATS_SEQUENCE};
 use bytes::Bytes;
 use convoke_core::backend::backoff::Backoff;
-use futures_util::{FutureExt, StreamExt, future::join};
+use futures_util::{FutureExt, StreamExt, future::join3};
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, interval, sleep_until, timeout},
@@ -54,6 +59,7 @@ pub(crate) struct PartitionRebalancer {
     records: NodeRecords,
     group: String,
     names: Vec<String>,
+    handlers: BTreeSet<String>,
     ranges: Vec<RangeReader>,
     ended: (mpsc::Sender<ReadingReport>, mpsc::Receiver<ReadingReport>),
     /// The record as it was last read, with its revision.
@@ -68,8 +74,10 @@ pub(crate) struct PartitionRebalancer {
     again_at: Instant,
     backoff: Backoff,
     rollout: rollout::Rollout,
-    /// Ends the first reading of events without a key, whose consumer may have been retired.
-    first_unkeyed: CancellationToken,
+    /// Turns the reading of events without a key on and off.
+    unkeyed: standby::ReaderSwitch,
+    /// Turns the reading of the group's replayed dead letters on and off.
+    replays: standby::ReaderSwitch,
 }
 
 /// The reading of a range.
@@ -116,7 +124,9 @@ impl PartitionRebalancer {
         names.dedup();
         Self {
             rollout: rollout::Rollout::default(),
-            first_unkeyed: shared.server.work.leaving.child_token(),
+            unkeyed: standby::ReaderSwitch::new(),
+            replays: standby::ReaderSwitch::new(),
+            handlers: shared.consume.handlers().into_iter().collect(),
             shared,
             members,
             records,
@@ -137,15 +147,13 @@ impl PartitionRebalancer {
     }
 
     /// Runs until the node has left. `attached` hears of the first attach, or why there will be none.
-    pub(crate) async fn run(mut self, attached: oneshot::Sender<Result<(), Error>>) {
-        let (told, first) = oneshot::channel();
-        let (unkeyed, over) = (self.shared.clone(), self.first_unkeyed.clone());
-        let shared = async move {
-            EventConsumer { over: Some(over.clone()), ..unkeyed.clone() }.run(told).await;
-            if over.is_cancelled() && !unkeyed.server.work.leaving.is_cancelled() {
-                unkeyed.run(oneshot::channel().0).await;
-            }
-        };
+    pub(crate) async fn run(mut self, replays: EventConsumer, attached: oneshot::Sender<Result<(), Error>>) {
+        let ((unkeyed_told, unkeyed_first), (replays_told, replays_first)) =
+            (oneshot::channel(), oneshot::channel());
+        let unkeyed = self.unkeyed.run(self.shared.clone(), unkeyed_told);
+        let replays = self.replays.run(replays, replays_told);
+        let first =
+            async { Ok::<_, oneshot::error::RecvError>(unkeyed_first.await?.and(replays_first.await?)) };
         self.await_selection();
         let partitions = async {
             match first.await {
@@ -157,7 +165,7 @@ impl PartitionRebalancer {
                 Err(_) => {} // the node left before
             }
         };
-        join(shared, partitions).await;
+        join3(unkeyed, replays, partitions).await;
     }
 
     async fn run_ranges(&mut self) {
@@ -222,10 +230,17 @@ impl PartitionRebalancer {
         let reads =
             self.known.as_ref().is_some_and(|(_, known)| known.readers().any(|who| *who == self.members.me));
         // A range is read in order, so it belongs with a member that can handle all of its events.
-        let covers = self.known.as_ref().is_none_or(|(_, known)| known.is_covered_by(&self.names));
-        let takes = covers && !self.leaving && self.abstains_until.is_none();
-        self.members
-            .join(&self.group, MemberPart { names: digest(&self.names), takes, reads, positions: true });
+        let takes = self.covers() && !self.leaving && self.abstains_until.is_none();
+        let names = digest(self.names.iter().chain(&self.handlers));
+        self.members.join(&self.group, MemberPart { names, takes, reads, positions: true });
+    }
+
+    /// Returns `true` if this member has every event type and every handler of the group.
+    fn covers(&self) -> bool {
+        let covers = |known: &PartitionAssignment| {
+            known.is_covered_by(&self.names) && known.handlers.is_subset(&self.handlers)
+        };
+        self.known.as_ref().is_none_or(|(_, known)| covers(known))
     }
 
     fn waits_to_begin_anew(&self) -> bool {
@@ -287,6 +302,7 @@ impl PartitionRebalancer {
             let plan = self.with_ends(known.clone()).planned(&self.view(), &self.names);
             if plan == known && self.known.is_some() {
                 self.follow(&plan);
+                self.switch_readers(&plan);
                 return self.follow_selection().await;
             }
             let content = serde_json::to_vec(&plan).map_err(Error::refused)?;
@@ -307,7 +323,12 @@ impl PartitionRebalancer {
 
     fn view(&self) -> MembersView {
         let view = self.members.view(&self.group, &self.named, self.names_since);
-        MembersView { leaving: self.leaving, needs_unmet: self.rollout.needs_unmet(), ..view }
+        MembersView {
+            handlers: self.handlers.clone(),
+            leaving: self.leaving,
+            needs_unmet: self.rollout.needs_unmet(),
+            ..view
+        }
     }
 
     async fn read(&mut self) -> Result<(), Error> {
@@ -339,7 +360,7 @@ impl PartitionRebalancer {
     fn learn(&mut self, record: Option<(u64, PartitionAssignment)>) {
         let now = Instant::now();
         let names = |record: &Option<(u64, PartitionAssignment)>| {
-            record.as_ref().map(|(_, known)| known.selection.names.clone())
+            record.as_ref().map(|(_, known)| (known.selection.names.clone(), known.handlers.clone()))
         };
         if names(&record) != names(&self.known) {
             self.names_since = now;
@@ -419,9 +440,8 @@ impl PartitionRebalancer {
 }
 
 /// Equal for equal names, which are sorted.
-fn digest(names: &[String]) -> u64 {
+fn digest<'a>(names: impl Iterator<Item = &'a String>) -> u64 {
     names
-        .iter()
         .flat_map(|name| name.bytes().chain([0]))
         .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }

@@ -32,6 +32,9 @@ const REPLAYS_IN_FLIGHT_MAX: usize = 16;
 /// The consumer of what the server gave up.
 const MAX_DELIVER: &str = "max-deliver";
 
+/// Receives the result of a consumer's first attach.
+type FirstAttach = oneshot::Receiver<Result<(), Error>>;
+
 impl Transport {
     pub(super) async fn join(&self, spec: ServeSpec, serve: Arc<dyn Serve>) -> Result<(), TransportError> {
         let subject = self.names()?.request(spec.kind, spec.name).ok_or_else(|| no_name(spec.name))?;
@@ -122,27 +125,7 @@ impl Transport {
                 format!("the consumer {name} is already running: give one specification with all names");
             return Err(TransportError::new(TransportErrorKind::Refused, text));
         }
-        let mut attached = Vec::new();
-        if matches!(spec.subscription, Subscription::Node | Subscription::Group(_)) {
-            let replayed = names.replay_consumer(&spec.subscription);
-            let bound = spec.in_flight_max.min(REPLAYS_IN_FLIGHT_MAX);
-            let spec = ConsumeSpec { in_flight_max: bound, ..spec.clone() };
-            attached.push(self.start_consumer(
-                StreamSource::Replays,
-                spec,
-                Arc::clone(&consume),
-                &replayed,
-                None,
-            )?);
-        }
-        // Several consumers read for a group, and share one bound.
-        let room = Some(Arc::new(Semaphore::new(spec.in_flight_max.clamp(1, Semaphore::MAX_PERMITS))));
-        let (source, room) = match spec.subscription {
-            Subscription::Jobs => (StreamSource::Jobs, None),
-            Subscription::Group(_) => (StreamSource::Events, room),
-            Subscription::Node | Subscription::View => (StreamSource::Events, None),
-        };
-        attached.push(self.start_consumer(source, spec, consume, &name, room)?);
+        let attached = self.start_consumers(spec, consume, &name)?;
         if !self.server.link.is_connected() {
             return Ok(());
         }
@@ -162,20 +145,62 @@ impl Transport {
         let watch = Arc::new(MaxDeliverWatch { names: names.clone(), server: self.server.clone() });
         let subscription = Subscription::Group(MAX_DELIVER.to_owned());
         let spec = ConsumeSpec { subscription, names: Vec::new(), in_flight_max: REPLAYS_IN_FLIGHT_MAX };
-        self.start_consumer(StreamSource::MaxDeliver, spec, watch, MAX_DELIVER, None).map(drop)
+        let consumer = self.consumer(StreamSource::MaxDeliver, spec, watch, MAX_DELIVER)?;
+        drop(self.start_task(|attached| consumer.run(attached)));
+        Ok(())
     }
 
-    /// Starts a consumer's task. The receiver gets the result of its first attach.
-    fn start_consumer(
+    /// Starts the consumers of a subscription.
+    fn start_consumers(
+        &self,
+        spec: ConsumeSpec,
+        consume: Arc<dyn Consume>,
+        name: &str,
+    ) -> Result<Vec<FirstAttach>, TransportError> {
+        let events = self.consumer(StreamSource::Events, spec.clone(), Arc::clone(&consume), name)?;
+        let replays = || {
+            let bounded =
+                ConsumeSpec { in_flight_max: spec.in_flight_max.min(REPLAYS_IN_FLIGHT_MAX), ..spec.clone() };
+            let name = self.names()?.replay_consumer(&spec.subscription);
+            self.consumer(StreamSource::Replays, bounded, consume, &name)
+        };
+        Ok(match &spec.subscription {
+            Subscription::Jobs => {
+                let jobs = JobSupervisor::new(EventConsumer { source: StreamSource::Jobs, ..events });
+                vec![self.start_task(|attached| jobs.run(attached))]
+            }
+            Subscription::View => vec![self.start_task(|attached| events.run(attached))],
+            Subscription::Node => {
+                [replays()?, events].map(|consumer| self.start_task(|attached| consumer.run(attached))).into()
+            }
+            Subscription::Group(group) => {
+                // Several consumers read for a group, and share one bound.
+                let room =
+                    Some(Arc::new(Semaphore::new(spec.in_flight_max.clamp(1, Semaphore::MAX_PERMITS))));
+                let (rebalancer, replays) =
+                    (self.rebalancer(EventConsumer { room, ..events }, group.clone())?, replays()?);
+                vec![self.start_task(|attached| rebalancer.run(replays, attached))]
+            }
+        })
+    }
+
+    fn start_task<F>(&self, run: impl FnOnce(oneshot::Sender<Result<(), Error>>) -> F) -> FirstAttach
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let (attached, first) = oneshot::channel();
+        self.tasks().loops.push(OwnedTask::spawn(run(attached)));
+        first
+    }
+
+    fn consumer(
         &self,
         source: StreamSource,
         spec: ConsumeSpec,
         consume: Arc<dyn Consume>,
         name: &str,
-        room: Option<Arc<Semaphore>>,
-    ) -> Result<oneshot::Receiver<Result<(), Error>>, TransportError> {
-        let (attached, first) = oneshot::channel();
-        let consumer = EventConsumer {
+    ) -> Result<EventConsumer, TransportError> {
+        Ok(EventConsumer {
             server: self.server.clone(),
             names: self.names()?.clone(),
             config: self.config.clone(),
@@ -184,18 +209,9 @@ impl Transport {
             source,
             name: name.to_owned(),
             partitions: ConsumerPartitions::All,
-            room,
+            room: None,
             over: None,
-        };
-        let running = match consumer.spec.subscription.clone() {
-            Subscription::Group(group) if source == StreamSource::Events => {
-                OwnedTask::spawn(self.rebalancer(consumer, group)?.run(attached))
-            }
-            Subscription::Jobs => OwnedTask::spawn(JobSupervisor::new(consumer).run(attached)),
-            _ => OwnedTask::spawn(consumer.run(attached)),
-        };
-        self.tasks().loops.push(running);
-        Ok(first)
+        })
     }
 
     /// A group's partitions are divided over its nodes.

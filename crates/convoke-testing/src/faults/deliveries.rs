@@ -97,6 +97,10 @@ impl Consume for FaultyDeliveries {
         self.inner.resume_point()
     }
 
+    fn handlers(&self) -> Vec<String> {
+        self.inner.handlers()
+    }
+
     fn needs_resume(&self) -> bool {
         self.inner.needs_resume()
     }

@@ -60,6 +60,41 @@ async fn the_expiry_of_other_events_is_no_gap_for_an_idle_node() {
     assert_eq!(gaps(&node).await, "");
 }
 
+#[derive(Debug, Clone, Serialize, Deserialize, Event)]
+#[event(name = "ledger.audited.v1")]
+struct Audited;
+
+#[handler(group = "books")]
+async fn audit(_: Audited) -> convoke::Handled {
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_type_that_returns_to_a_group_after_its_events_expired_is_a_gap() {
+    let Some(ledger) = Ledger::open_with("type returns", short_lived).await else { return };
+    let both = || App::new("ledger").function(in_group).function(audit);
+    ledger.start(both()).await.stop().await;
+    let rolled_back = ledger.start(App::new("ledger").function(in_group)).await;
+    let stream = ledger.jetstream().await.get_stream(EVENTS).await.unwrap();
+    eventually_within(PATIENCE, "the group has dropped the type", async || {
+        let consumers: Vec<_> = stream.consumers().try_collect().await.unwrap();
+        !consumers
+            .iter()
+            .flat_map(|info| &info.config.filter_subjects)
+            .any(|filter| filter.contains("audited"))
+    })
+    .await;
+    ledger.mediator().publish(Audited).await.unwrap();
+    holds(&ledger, 0).await;
+    assert_eq!(gaps(&rolled_back).await, "");
+    let node = start(both().node("n2"), ledger.nats_config.clone(), &ledger.pool).await;
+    eventually_within(PATIENCE, "a member reports the gap", async || {
+        (gaps(&node).await + &gaps(&rolled_back).await)
+            .contains("group books: the stream dropped events 1 to 1")
+    })
+    .await;
+}
+
 #[handler(view)]
 async fn slow_view(_: Posted) -> convoke::Handled {
     std::future::pending().await

@@ -10,6 +10,7 @@ mod on_postgres;
 mod on_sqlite;
 mod projection;
 mod restores;
+mod versions;
 
 use convoke::{Command, Event, Rejection};
 use serde::{Deserialize, Serialize};

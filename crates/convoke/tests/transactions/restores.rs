@@ -1,7 +1,11 @@
 //! NATS or Postgres comes back with an older state, or a stream or consumer is created again.
-use std::{path::Path, process::Command, time::SystemTime};
+use std::{
+    path::Path,
+    process::Command,
+    time::{Duration, SystemTime},
+};
 
-use convoke::{App, Command as CommandMessage, Context, Outcome, handler, nats};
+use convoke::{App, Command as CommandMessage, Context, Event, Handled, Outcome, handler, nats};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -183,6 +187,56 @@ async fn after_postgres_is_restored_a_node_catches_up_and_a_group_can_be_rewound
     let node = ledger.node().await;
     both_have_each_once(&ledger, 0..15).await;
     reports(&node, "events from 6 on are handled again").await;
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, Event)]
+#[event(name = "ledger.drafted.v1", key = number)]
+struct Drafted {
+    number: i64,
+}
+
+#[handler(group = "drafts")]
+async fn post_in_group(Drafted { number }: Drafted, cx: &Context) -> Handled {
+    cx.publish(Posted { number });
+    Ok(())
+}
+
+#[handler]
+async fn post_on_node(Drafted { number }: Drafted, cx: &Context) -> Handled {
+    cx.publish(Posted { number: 100 + number });
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn handlers_that_catch_up_after_a_restore_publish_no_event_twice() {
+    let window = Duration::from_secs(1);
+    let Some(ledger) = Ledger::open_with("restored chain", |events| events.duplicate_window = window).await
+    else {
+        return;
+    };
+    let app = || App::new("ledger").function(post_in_group).function(post_on_node).function(on_node);
+    let draft = async |numbers: std::ops::Range<i64>| {
+        for number in numbers.clone() {
+            ledger.mediator().publish(Drafted { number }).await.unwrap();
+        }
+        ledger.has_each_once("node", (0..numbers.end).chain(100..100 + numbers.end)).await;
+        ledger.counts("SELECT count(*) FROM convoke_outbox", 0).await;
+    };
+    let (node, began) = (ledger.start(app()).await, SystemTime::now());
+    draft(0..3).await;
+    ledger.run(BACK_UP).await;
+    draft(3..6).await;
+    node.stop().await;
+    ledger.run(RESTORE).await;
+    tokio::time::sleep(3 * window).await; // the passing of the window is what is tested
+    let transport = nats::Transport::connect(ledger.nats.url()).await.unwrap();
+    transport.reach(PATIENCE).await.unwrap();
+    transport.client_of("convoke").unwrap().groups().rewind("ledger", "drafts", began).await.unwrap();
+    let _node = ledger.start(app()).await;
+    ledger.counts("SELECT count(*) FROM convoke_claims WHERE state <> 0", 6).await;
+    draft(6..7).await;
+    let stream = ledger.jetstream().await.get_stream(EVENTS).await.unwrap();
+    assert_eq!(stream.cached_info().state.messages, 3 * 7);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -12,7 +12,9 @@ pub(super) struct Rollout {
     pub(super) attached: Option<oneshot::Sender<Result<(), Error>>>,
     /// True if the group did not read all of this member's types when it joined.
     adds_names: bool,
-    /// The ranges' generations when it first did. Consumers of lower generations skip those types.
+    /// True if the group lacked one of this member's types or handlers when it joined.
+    adds_work: bool,
+    /// The ranges' generations when it first had them all. Consumers of lower generations skip those types.
     generations: Option<Vec<u64>>,
     /// The selection that the consumer of events without a key is known to follow.
     unkeyed: Option<GroupSelection>,
@@ -43,8 +45,10 @@ impl PartitionRebalancer {
     /// Notes a new version of the record.
     pub(super) fn note_selection(&mut self) {
         let Some((_, known)) = &self.known else { return };
-        if self.names.iter().any(|name| !known.selection.names.contains(name)) {
-            (self.rollout.adds_names, self.rollout.generations) = (true, None);
+        let adds_names = self.names.iter().any(|name| !known.selection.names.contains(name));
+        self.rollout.adds_names |= adds_names;
+        if adds_names || !self.handlers.is_subset(&known.handlers) {
+            (self.rollout.adds_work, self.rollout.generations) = (true, None);
         } else if self.rollout.generations.is_none() {
             self.rollout.generations = Some(known.ranges.iter().map(|range| range.generation).collect());
         }
@@ -60,7 +64,7 @@ impl PartitionRebalancer {
     /// Follows the record's selection, once the ranges are assigned.
     pub(super) async fn follow_selection(&mut self) -> Result<(), Error> {
         let view = self.view();
-        if !self.rollout.adds_names {
+        if !self.rollout.adds_work || view.has_format_2 && !self.rollout.adds_names {
             self.tell_ready();
         } else if view.has_format_2 && self.rollout.attached.is_some() {
             tracing::warn!(
@@ -75,7 +79,7 @@ impl PartitionRebalancer {
         };
         if self.rollout.unkeyed.as_ref() != Some(&known.selection) {
             if self.shared.select_unkeyed(&known.selection).await? {
-                self.first_unkeyed.cancel();
+                self.unkeyed.restart();
             }
             self.rollout.unkeyed = Some(known.selection.clone());
         }
@@ -85,7 +89,8 @@ impl PartitionRebalancer {
         Ok(())
     }
 
-    /// Returns `true` if no range is still read by a consumer that lacks this member's types.
+    /// Returns `true` if no range is still read by a consumer that lacks this member's types, or by a member that this one
+    /// takes over from.
     async fn ranges_have_switched(&self) -> Result<bool, Error> {
         let (Some((_, known)), Some(generations)) = (&self.known, &self.rollout.generations) else {
             return Ok(false);
@@ -97,7 +102,11 @@ impl PartitionRebalancer {
                 consumers.iter().filter_map(|name| name.strip_prefix(&prefix)?.parse::<u64>().ok());
             known.ranges[index].owner.is_some() && found.any(|generation| generation < generations[index])
         };
-        Ok(!(0..generations.len()).any(is_outdated))
+        let members = self.view().members;
+        let mut owners = known.ranges.iter().filter_map(|range| range.owner.as_ref());
+        let takes_over = members.get(&self.members.me) == Some(&true)
+            && owners.any(|owner| members.get(owner) == Some(&false));
+        Ok(!takes_over && !(0..generations.len()).any(is_outdated))
     }
 
     fn tell_ready(&mut self) {
