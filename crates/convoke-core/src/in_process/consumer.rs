@@ -204,7 +204,7 @@ impl BusReader {
                 let (sequence, event) = self.read_on(cursor)?;
                 let Outgoing { name, partition, .. } = event.1;
                 let is_keyed = self.in_partitions && partition != PARTITION_UNKEYED;
-                if self.names.contains(name) && !is_keyed {
+                if self.names.contains(name) && !is_keyed && cursor.versions.is_for(self.id, name) {
                     return Some(self.taken(sequence, event, None));
                 }
                 self.queue(cursor, sequence, (name, partition));

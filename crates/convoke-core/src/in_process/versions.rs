@@ -53,6 +53,11 @@ impl GroupVersions {
         able().filter(|(_, handlers)| is_best(handlers)).map(|(reader, _)| *reader).collect()
     }
 
+    /// Returns `true` if a member that handles a name may take its events.
+    pub(super) fn is_for(&self, reader: u64, name: &str) -> bool {
+        !self.is_mixed || self.best_for(name).contains(&reader)
+    }
+
     /// Returns `true` if a member may take a replayed dead letter. Only one does, which keeps replays in order.
     pub(super) fn replays(&self, reader: u64, name: &str) -> bool {
         self.best_for(name).first().is_none_or(|first| *first == reader)
