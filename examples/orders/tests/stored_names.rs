@@ -138,6 +138,8 @@ fn masked(bytes: &[u8]) -> String {
             (text, rest) = (text + "<id>", after);
         } else if let ([0xcf, ..], Some(after)) = (rest, rest.get(9..)) {
             (text, rest) = (text + "<number>", after); // MessagePack: an unsigned number of 64 bits
+        } else if text.ends_with("revision") {
+            (text, rest) = (text + "<number>", tail); // MessagePack: a small count of writes
         } else if first.is_ascii_alphanumeric() {
             let end = rest.iter().position(|byte| !(byte.is_ascii_alphanumeric() || *byte == b'-'));
             let (word, after) = rest.split_at(end.unwrap_or(rest.len()));

@@ -25,7 +25,7 @@ async fn nodes_are_listed_with_their_handlers_and_how_fast_they_are() {
     world
         .convoke(&["nodes", "--service", "billing"])
         .ended(1)
-        .said(&["no node of the service billing answered"]);
+        .said(&["no node of the service billing replied"]);
     world.convoke(&["nodes", "--service", "a b"]).ended(2).said(&["a b"]);
 
     let mut top = Command::new(env!("CARGO_BIN_EXE_convoke"));

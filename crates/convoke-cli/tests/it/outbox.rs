@@ -112,5 +112,5 @@ async fn without_a_redis_it_is_told_within_five_seconds() {
     let Some(server) = RedisServer::start_or_skip("outbox, away").await else { return };
     convoke(&["outbox", "list", "--service", "orders"]).ended(2).said(&["--redis", "REDIS_URL"]);
     server.kill();
-    outbox(["--redis", &server.url()], &["list"]).ended(1).soon().said(&["the store is unavailable"]);
+    outbox(["--redis", &server.url()], &["list"]).ended(1).soon().said(&["redis", "is not responding"]);
 }

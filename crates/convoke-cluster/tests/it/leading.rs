@@ -180,9 +180,13 @@ async fn nodes_without_a_broker_tell_each_other_about_themselves_over_the_cluste
         apps.push(app.start().await.expect("it starts"));
     }
     for app in &apps {
-        let reports = app.mediator().node_reports().await;
-        let found: Vec<_> = reports.iter().map(|report| (report.node.clone(), report.leads)).collect();
         let expected: Vec<_> = (1..=3).map(|id| (format!("n{id}"), id == leader)).collect();
-        assert_eq!(found, expected);
+        // A leader is elected before the third member has joined.
+        convoke_testing::eventually("every node has reported", async || {
+            let reports = app.mediator().node_reports().await;
+            let found: Vec<_> = reports.iter().map(|report| (report.node.clone(), report.leads)).collect();
+            if found == expected { Ok(()) } else { Err(found) }
+        })
+        .await;
     }
 }
