@@ -62,7 +62,7 @@ async fn what_makes_no_sense_is_answered_with_a_problem() {
         (nodes.request(0, Method::POST, "/kv").body(pair("a", "b")), 415, "application/json"),
         (post(&pair("a", &long(2 << 20))), 413, "1048576"),
         (post(&pair(&long(5000), "b")), 413, "4096"),
-        (post(&pair("a", &long((1 << 20) - 100))), 413, "a value of"),
+        (post(&pair("a", &long((1 << 20) - 100))), 413, "the value has"),
         (get("/kv/a?consistency=strong"), 400, "linearizable, lease or eventual"),
         (get("/kv/a?consistancy=lease"), 400, "consistancy"),
         (get("/kv/%ff"), 400, "UTF-8"),
