@@ -5,6 +5,7 @@ mod describe;
 mod group;
 mod jobs;
 mod messages;
+mod migrate;
 mod projection;
 
 use std::{num::NonZeroU32, path::PathBuf};
@@ -20,6 +21,7 @@ pub use describe::{ContractsCommand, ContractsFlags, DescribeFlags, DescriptionS
 pub(crate) use group::GroupCommand;
 pub(crate) use jobs::{EnqueueFlags, JobFlags, JobListFlags, JobsCommand, ScheduleCommand};
 pub use messages::{MessageFlags, TIMEOUT_MAX, TailFlags};
+pub(crate) use migrate::MigrateFlags;
 pub(crate) use projection::{ProjectionCommand, ProjectionFlags};
 
 use crate::{CommandFailure, database::DatabaseFlag};

@@ -12,6 +12,7 @@
 //! | `convoke prune` | removes the consumers of nodes that are gone: [`prune::remove_gone_nodes`] |
 //! | `convoke group` | shows and rewinds consumer groups: [`convoke_nats::ConsumerGroups`] |
 //! | `convoke projection` | lists and repairs projections: [`convoke_core::backend::projection::ProjectionAdmin`] |
+//! | `convoke migrate` | converts data in storage format 1 |
 //! | `convoke sql schema` | prints the SQL that creates Convoke's tables: [`cli::SqlDialect::schema`] |
 //! | `convoke outbox` | lists and retries outbox messages: [`outbox::ServiceOutbox`] |
 //! | `COMPLETE=bash convoke` | prints the shell completion script: [`completion::complete`] |
@@ -31,6 +32,7 @@ mod failure;
 mod group;
 mod jobs;
 pub mod messages;
+mod migrate;
 pub mod nodes;
 pub mod outbox;
 mod print;
@@ -112,6 +114,7 @@ async fn perform_extra(
         ExtraCommand::Group { command } => group::run(command, settings, printer).await,
         ExtraCommand::Enqueue(flags) => jobs::enqueue(flags, settings, printer).await,
         ExtraCommand::Jobs { command } => jobs::run(command, settings, printer).await,
+        ExtraCommand::Migrate(flags) => migrate::run(flags, settings, printer).await,
         ExtraCommand::Projection { command } => projection::run(command, settings, printer).await,
         ExtraCommand::Schedule { command } => jobs::run_schedule(command, settings, printer).await,
     }

@@ -2,8 +2,8 @@
 use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use super::{
-    BulkFlags, Cli, DeadCommand, EnqueueFlags, Global, GroupCommand, JobsCommand, ProjectionCommand, Run,
-    ScheduleCommand,
+    BulkFlags, Cli, DeadCommand, EnqueueFlags, Global, GroupCommand, JobsCommand, MigrateFlags,
+    ProjectionCommand, Run, ScheduleCommand,
 };
 
 /// The id of `dead replay --on`.
@@ -43,6 +43,10 @@ pub(crate) enum ExtraCommand {
         #[command(subcommand)]
         command: JobsCommand,
     },
+    /// Converts data in storage format 1, in NATS and Redis or in a Raft folder. Stop all nodes first.
+    ///
+    /// If it is interrupted, run it again. It removes the old form of the data only when the new form is complete.
+    Migrate(MigrateFlags),
     /// Lists a service's projections, and moves a stopped one on. Needs only the service's database.
     Projection {
         /// What to do with them.
