@@ -7,6 +7,7 @@
 pub mod accept;
 pub mod coordinator;
 pub(crate) mod dead_letter;
+pub mod format;
 pub(crate) mod forward;
 pub mod outbox;
 pub(crate) mod parking;

@@ -12,6 +12,7 @@ use super::read_models;
 use crate::{
     BoxFuture,
     backend::{
+        format::NewerRecords,
         report::NodeInspector,
         stores::Stores,
         transport::{ConsumeSpec, NodeIdentity, ServeSpec, Subscription, Transport},
@@ -199,6 +200,7 @@ fn shared(
         transport,
         stores,
         outage_lines: OutageLines::default(),
+        newer_records: NewerRecords::default(),
         exclusive_keys: ExclusiveKeys::default(),
         stopping: watch::Sender::new(false),
     }

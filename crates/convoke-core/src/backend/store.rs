@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use crate::{
     BoxError, BoxFuture,
+    backend::format::NewerFormat,
     config::{finding::Finding, profile::Profile},
     message::codec::Codec,
 };
@@ -26,6 +27,8 @@ pub(crate) use versioned_record::VersionedRecord;
 /// - `complete` and `release` do nothing if the owner's fencing token is not the latest.
 /// - A completed record is kept for the retention period, starting at completion.
 /// - An error of kind [`StoreErrorKind::Unavailable`] means that the outcome is unknown.
+/// - A record that a newer release wrote is never absent, and is never changed. Every call on it fails with
+///   [`StoreErrorKind::NewerFormat`].
 pub trait IdempotencyStore: Send + Sync + 'static {
     /// The name of the store in logs and health, such as `redis`.
     fn name(&self) -> &'static str;
@@ -242,6 +245,8 @@ pub enum StoreErrorKind {
     Conflict,
     /// The store permanently rejected the operation, or holds data that Convoke did not write.
     Refused,
+    /// A newer release of Convoke wrote the record, and nothing was changed. A node of that release can do the work.
+    NewerFormat,
 }
 
 impl StoreError {
@@ -261,6 +266,16 @@ impl StoreError {
     pub fn kind(&self) -> StoreErrorKind {
         self.kind
     }
+    /// Returns the cause of an error of kind [`StoreErrorKind::NewerFormat`].
+    pub fn newer_format(&self) -> Option<&NewerFormat> {
+        self.source.as_ref()?.downcast_ref()
+    }
+}
+
+impl From<NewerFormat> for StoreError {
+    fn from(error: NewerFormat) -> Self {
+        Self { kind: StoreErrorKind::NewerFormat, source: Some(error.into()) }
+    }
 }
 
 impl fmt::Display for StoreError {
@@ -269,6 +284,7 @@ impl fmt::Display for StoreError {
             StoreErrorKind::Unavailable => "store unavailable",
             StoreErrorKind::Conflict => "another process writes the same record",
             StoreErrorKind::Refused => "store refused",
+            StoreErrorKind::NewerFormat => "unsupported record",
         })?;
         self.source.as_ref().map_or(Ok(()), |source| write!(f, ": {source}"))
     }

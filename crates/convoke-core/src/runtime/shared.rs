@@ -10,6 +10,7 @@ use tracing::warn;
 use crate::{
     BoxFuture,
     backend::{
+        format::NewerRecords,
         stores::Stores,
         transport::{NodeIdentity, Transport, TransportError, TransportErrorKind},
     },
@@ -48,6 +49,7 @@ pub(crate) struct NodeShared {
     /// The relay, when the stores have an outbox.
     pub(crate) relay: Option<OutboxRelay>,
     pub(crate) outage_lines: OutageLines,
+    pub(crate) newer_records: NewerRecords,
     pub(crate) leases: Arc<Leases>,
     pub(crate) exclusive_keys: ExclusiveKeys,
     pub(crate) stopping: watch::Sender<bool>,

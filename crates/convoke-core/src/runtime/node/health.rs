@@ -261,6 +261,8 @@ impl NodeInner {
                 format!("events published before {oldest} are missing: the stream keeps no older events");
             dependencies.push(Dependency::new("views", false, Some(problem)));
         }
+        let newer = |problem| Dependency::new("upgrade", false, Some(problem));
+        dependencies.extend(self.newer_records.problems().into_iter().map(newer));
         dependencies.extend(self.projections.dependencies());
         dependencies.extend(self.gaps.dependencies());
         dependencies.extend(self.backlogs.dependencies());

@@ -119,7 +119,7 @@ impl CommitError {
 impl From<StoreError> for CommitError {
     fn from(error: StoreError) -> Self {
         match error.kind() {
-            StoreErrorKind::Unavailable => Self::Unavailable(error),
+            StoreErrorKind::Unavailable | StoreErrorKind::NewerFormat => Self::Unavailable(error),
             StoreErrorKind::Conflict => Self::StaleVersion,
             StoreErrorKind::Refused => Self::Refused(error),
         }
