@@ -89,3 +89,15 @@ async fn layout(
             .remedy("use the same settings on all nodes, or another key_prefix")
     }))
 }
+
+impl crate::connection::Connection {
+    /// Connects without checking or recording the key layout. Only for `convoke migrate`; not part of the API.
+    #[doc(hidden)]
+    pub async fn __unchecked(config: &Config) -> Result<Self, Error> {
+        config.validate()?;
+        let keys = StoreKeys::new(&config.key_prefix, config.partitions);
+        let link = Arc::new(WatchedConnection::new(config, keys.channel(), Arc::default())?);
+        of_servers(&link).await?; // also finds out whether it is a cluster
+        Ok(Self::new(link, keys.prefix()))
+    }
+}
