@@ -5,7 +5,7 @@ use opentelemetry_prometheus::exporter;
 use opentelemetry_sdk::{Resource, metrics::SdkMeterProvider};
 use prometheus::Registry;
 
-use crate::{Error, Telemetry, logs, otlp, variables::OtelVariables};
+use crate::{Error, Export, Telemetry, logs, variables::OtelVariables};
 
 /// The variable that says what is logged.
 const LOG_FILTER: &str = "CONVOKE_LOG";
@@ -77,36 +77,25 @@ impl Config {
     ///
     /// # Errors
     /// Returns an error if the log filter is malformed, if an OpenTelemetry variable has an invalid or unsupported
-    /// value, or if the process already has a logger.
+    /// value or asks for an export without the `otlp` feature, or if the process already has a logger.
     pub fn start(self) -> Result<Telemetry, Error> {
         let mut variables = OtelVariables::from_env();
         let resource = self.resource(&mut variables)?;
-        let metrics = otlp::metrics(&mut variables)?;
-        let traces = otlp::traces(&mut variables, &resource)?;
-        let exports = traces.is_some() || metrics.is_some();
         let registry = Registry::new();
         let prometheus = exporter().with_registry(registry.clone()).scope_info_enabled(false);
-        let mut meters = SdkMeterProvider::builder()
-            .with_resource(resource)
+        let meters = SdkMeterProvider::builder()
+            .with_resource(resource.clone())
             .with_reader(prometheus.without_target_info().build()?);
-        if let Some(sender) = metrics {
-            meters = meters.with_periodic_exporter(sender);
-        }
+        let (export, meters) = Export::new(&mut variables, &resource, meters)?;
         let meters = meters.build();
         // The last thing that can fail, so that a failure leaves nothing behind.
         if self.logs {
-            logs::start(&self, traces.as_ref())?;
+            logs::start(&self, &export)?;
         }
-        if exports {
-            warn_of_unused(variables);
-        }
+        export.install(variables);
         opentelemetry::global::set_meter_provider(meters.clone());
         convoke_core::backend::telemetry::enable_metrics();
-        if let Some(traces) = &traces {
-            opentelemetry::global::set_tracer_provider(traces.clone());
-            convoke_core::backend::telemetry::enable_traces();
-        }
-        Ok(Telemetry { registry, meters, traces })
+        Ok(Telemetry { registry, meters, export })
     }
 
     /// Later attributes replace earlier ones.
@@ -133,15 +122,6 @@ impl Config {
     pub(crate) fn logs_to_terminal(&self) -> bool {
         use io::IsTerminal as _;
         if self.log_to_stderr { io::stderr().is_terminal() } else { io::stdout().is_terminal() }
-    }
-}
-
-/// Only a warning, because platforms set such variables for services in every language.
-fn warn_of_unused(mut variables: OtelVariables) {
-    variables.allow("OTEL_LOGS_EXPORTER", "none");
-    variables.allow("OTEL_PROPAGATORS", "tracecontext");
-    for variable in variables.unused() {
-        tracing::warn!(variable, "ignoring an OpenTelemetry variable that is unsupported or does not apply");
     }
 }
 

@@ -1,4 +1,3 @@
-use opentelemetry_otlp::ExporterBuildError;
 use opentelemetry_sdk::error::OTelSdkError;
 use tracing_subscriber::{filter::ParseError, util::TryInitError};
 
@@ -29,10 +28,11 @@ pub enum Error {
         problem: String,
     },
     /// The exporter for traces and metrics could not be created.
+    #[cfg(feature = "otlp")]
     #[error(
         "failed to set up the export of traces and metrics ({0}); check the `OTEL_EXPORTER_OTLP_*` variables"
     )]
-    Exporter(#[from] ExporterBuildError),
+    Exporter(#[from] opentelemetry_otlp::ExporterBuildError),
     /// The metrics cannot be collected.
     #[error("failed to set up metrics collection: {0}")]
     Metrics(#[from] OTelSdkError),

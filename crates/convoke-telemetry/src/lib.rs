@@ -22,14 +22,20 @@
 //!
 //! Other `OTEL_` variables, such as `OTEL_SERVICE_NAME` and `OTEL_TRACES_SAMPLER`, have their standard meaning. An
 //! unsupported value, such as the protocol `grpc`, is an error. An unsupported variable is logged as a warning.
+//!
+//! The exporter is the default feature `otlp`. Without it, a variable that asks for an export is an error.
 mod config;
 mod error;
 mod log_filter;
 mod log_lines;
 mod logs;
+#[cfg(feature = "otlp")]
 mod otlp;
+#[cfg(feature = "otlp")]
 mod sampler;
 mod variables;
+#[cfg(not(feature = "otlp"))]
+mod without_otlp;
 
 use axum::{
     Router,
@@ -37,11 +43,15 @@ use axum::{
     response::{IntoResponse, Response},
     routing::get,
 };
-use opentelemetry_sdk::{metrics::SdkMeterProvider, trace::SdkTracerProvider};
+use opentelemetry_sdk::metrics::SdkMeterProvider;
 use prometheus::{Registry, TextEncoder};
 
 pub use config::{Config, LogFormat};
 pub use error::Error;
+#[cfg(feature = "otlp")]
+use otlp::Export;
+#[cfg(not(feature = "otlp"))]
+use without_otlp::Export;
 
 /// Starts logs, traces and metrics, configured by environment variables. See [`Config`].
 ///
@@ -57,8 +67,7 @@ pub fn start(service: impl Into<String>) -> Result<Telemetry, Error> {
 pub struct Telemetry {
     registry: Registry,
     meters: SdkMeterProvider,
-    /// `None`: traces are sent nowhere.
-    traces: Option<SdkTracerProvider>,
+    export: Export,
 }
 
 impl Telemetry {
@@ -72,9 +81,9 @@ impl Telemetry {
     /// Flushes pending traces and metrics, which takes at most five seconds. Call it after the last node has
     /// stopped.
     pub async fn stop(self) {
-        let Self { meters, traces, .. } = self;
+        let Self { meters, export, .. } = self;
         // Each blocks its thread until the collector has answered.
-        let traces = tokio::task::spawn_blocking(move || traces.map_or(Ok(()), |traces| traces.shutdown()));
+        let traces = tokio::task::spawn_blocking(move || export.shutdown());
         let meters = tokio::task::spawn_blocking(move || meters.shutdown());
         for stopped in [traces, meters] {
             if let Ok(Err(error)) = stopped.await {

@@ -4,9 +4,18 @@ mod https;
 use std::{collections::HashMap, time::Duration};
 
 use axum::http::{HeaderName, HeaderValue, Uri};
+use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_otlp::{MetricExporter, SpanExporter, WithExportConfig, WithHttpConfig};
-use opentelemetry_sdk::{Resource, trace::SdkTracerProvider};
+use opentelemetry_sdk::{
+    Resource, error::OTelSdkResult, metrics::MeterProviderBuilder, trace::SdkTracerProvider,
+};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use tracing::{Level, Metadata, Subscriber};
+use tracing_subscriber::{
+    Layer,
+    filter::{LevelFilter, filter_fn},
+    registry::LookupSpan,
+};
 
 use crate::variables::{OtelVariables, Variable};
 use crate::{Error, sampler};
@@ -15,12 +24,84 @@ use https::HttpsClient;
 /// The specification's default for `OTEL_EXPORTER_OTLP_TIMEOUT`.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The exports that OpenTelemetry's variables ask for.
+#[derive(Debug, Clone)]
+pub(crate) struct Export {
+    /// `None`: traces are sent nowhere.
+    traces: Option<SdkTracerProvider>,
+    has_metrics: bool,
+}
+
+impl Export {
+    /// Creates the exporters, and adds the one for metrics to `meters`.
+    pub(crate) fn new(
+        variables: &mut OtelVariables,
+        resource: &Resource,
+        mut meters: MeterProviderBuilder,
+    ) -> Result<(Self, MeterProviderBuilder), Error> {
+        let metrics = metrics(variables)?;
+        let export = Self { traces: traces(variables, resource)?, has_metrics: metrics.is_some() };
+        if let Some(exporter) = metrics {
+            meters = meters.with_periodic_exporter(exporter);
+        }
+        Ok((export, meters))
+    }
+
+    /// Returns the layer that exports the application's `tracing` spans.
+    pub(crate) fn span_layer<S>(&self) -> Option<impl Layer<S> + use<S>>
+    where
+        S: Subscriber + for<'a> LookupSpan<'a>,
+    {
+        let spans = tracing_opentelemetry::layer().with_tracer(self.traces.as_ref()?.tracer("tracing"));
+        Some(spans.with_filter(filter_fn(is_of_application).with_max_level_hint(LevelFilter::INFO)))
+    }
+
+    /// Turns tracing on for the process. Call it once a logger exists.
+    pub(crate) fn install(&self, variables: OtelVariables) {
+        if self.traces.is_some() || self.has_metrics {
+            warn_of_unused(variables);
+        }
+        if let Some(traces) = &self.traces {
+            opentelemetry::global::set_tracer_provider(traces.clone());
+            convoke_core::backend::telemetry::enable_traces();
+        }
+    }
+
+    /// Flushes pending traces.
+    pub(crate) fn shutdown(self) -> OTelSdkResult {
+        self.traces.map_or(Ok(()), |traces| traces.shutdown())
+    }
+}
+
+/// Leaves out Convoke's own spans, which it makes without `tracing`, and those of the libraries that send traces: to send them
+/// would make more.
+fn is_of_application(what: &Metadata<'_>) -> bool {
+    const OURS: [&str; 6] = [
+        "convoke_axum",
+        "convoke_cluster",
+        "convoke_core",
+        "convoke_nats",
+        "convoke_redis",
+        "convoke_telemetry",
+    ];
+    const SENDERS: [&str; 5] = ["h2", "hyper", "hyper_util", "reqwest", "tower"];
+    let name = what.target().split("::").next().unwrap_or_default();
+    let other = OURS.contains(&name) || SENDERS.contains(&name) || name == "openraft";
+    *what.level() <= Level::INFO && !other && !name.starts_with("opentelemetry")
+}
+
+/// Only a warning, because platforms set such variables for services in every language.
+fn warn_of_unused(mut variables: OtelVariables) {
+    variables.allow("OTEL_LOGS_EXPORTER", "none");
+    variables.allow("OTEL_PROPAGATORS", "tracecontext");
+    for variable in variables.unused() {
+        tracing::warn!(variable, "ignoring an OpenTelemetry variable that is unsupported or does not apply");
+    }
+}
+
 /// Returns `None` if traces are not exported.
-pub(crate) fn traces(
-    variables: &mut OtelVariables,
-    resource: &Resource,
-) -> Result<Option<SdkTracerProvider>, Error> {
-    if !is_exported(variables, "TRACES", &["otlp", "none"])? {
+fn traces(variables: &mut OtelVariables, resource: &Resource) -> Result<Option<SdkTracerProvider>, Error> {
+    if variables.traces_export()?.is_none() {
         return Ok(None);
     }
     variables.check_numbers(&[
@@ -37,8 +118,8 @@ pub(crate) fn traces(
 }
 
 /// Returns `None` if metrics are not exported by OTLP.
-pub(crate) fn metrics(variables: &mut OtelVariables) -> Result<Option<MetricExporter>, Error> {
-    if !is_exported(variables, "METRICS", &["otlp", "prometheus", "none"])? {
+fn metrics(variables: &mut OtelVariables) -> Result<Option<MetricExporter>, Error> {
+    if variables.metrics_export()?.is_none() {
         return Ok(None);
     }
     variables.check_numbers(&["OTEL_METRIC_EXPORT_INTERVAL"])?;
@@ -46,24 +127,6 @@ pub(crate) fn metrics(variables: &mut OtelVariables) -> Result<Option<MetricExpo
         temporality.one_of(&["cumulative", "delta", "lowmemory"])?;
     }
     Ok(Some(configured(MetricExporter::builder().with_http(), variables, "METRICS")?.build()?))
-}
-
-/// Returns `true` if `otlp` is among the signal's exporters. Without that variable, an endpoint enables the export.
-fn is_exported(variables: &mut OtelVariables, signal: &str, supported: &[&str]) -> Result<bool, Error> {
-    if let Some(disabled) = variables.get("OTEL_SDK_DISABLED") {
-        disabled.one_of(&["true", "false"])?;
-        if disabled.value.eq_ignore_ascii_case("true") {
-            return Ok(false);
-        }
-    }
-    let Some(exporters) = variables.get(&format!("OTEL_{signal}_EXPORTER")) else {
-        return Ok(variables.exporter_option(signal, "ENDPOINT").is_some());
-    };
-    let names: Vec<_> = exporters.value.split(',').map(|name| name.trim().to_ascii_lowercase()).collect();
-    if names.iter().any(|name| !supported.contains(&&**name)) {
-        return Err(exporters.unsupported(supported));
-    }
-    Ok(names.iter().any(|name| name == "otlp"))
 }
 
 /// Checks a signal's `OTEL_EXPORTER_OTLP_` variables, and applies those that the exporter does not read correctly itself.

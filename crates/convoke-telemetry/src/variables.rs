@@ -45,12 +45,42 @@ impl OtelVariables {
         self.get(&format!("OTEL_EXPORTER_OTLP_{signal}_{option}")).or(general)
     }
 
+    /// Returns the variable that asks for the export of traces by OTLP, if one does.
+    pub(crate) fn traces_export(&mut self) -> Result<Option<Variable>, Error> {
+        self.export("TRACES", &["otlp", "none"])
+    }
+
+    /// Returns the variable that asks for the export of metrics by OTLP, if one does.
+    pub(crate) fn metrics_export(&mut self) -> Result<Option<Variable>, Error> {
+        self.export("METRICS", &["otlp", "prometheus", "none"])
+    }
+
+    /// A signal is exported if `otlp` is among its exporters. Without that variable, an endpoint enables the export.
+    fn export(&mut self, signal: &str, supported: &[&str]) -> Result<Option<Variable>, Error> {
+        if let Some(disabled) = self.get("OTEL_SDK_DISABLED") {
+            disabled.one_of(&["true", "false"])?;
+            if disabled.value.eq_ignore_ascii_case("true") {
+                return Ok(None);
+            }
+        }
+        let Some(exporters) = self.get(&format!("OTEL_{signal}_EXPORTER")) else {
+            return Ok(self.exporter_option(signal, "ENDPOINT"));
+        };
+        let names: Vec<_> = exporters.value.split(',').map(|name| name.trim().to_ascii_lowercase()).collect();
+        if names.iter().any(|name| !supported.contains(&&**name)) {
+            return Err(exporters.unsupported(supported));
+        }
+        Ok(names.iter().any(|name| name == "otlp").then_some(exporters))
+    }
+
     /// Checks that each of these variables is a number, if it is set. The SDK reads them itself.
+    #[cfg(feature = "otlp")]
     pub(crate) fn check_numbers(&mut self, names: &[&str]) -> Result<(), Error> {
         names.iter().filter_map(|name| self.get(name)).try_for_each(|variable| variable.number().map(drop))
     }
 
     /// Marks a variable as used if it asks for what Convoke does anyway.
+    #[cfg(feature = "otlp")]
     pub(crate) fn allow(&mut self, name: &str, value: &str) {
         if self.values.get(name).is_some_and(|set| set.eq_ignore_ascii_case(value)) {
             self.used.insert(name.to_owned());
@@ -58,6 +88,7 @@ impl OtelVariables {
     }
 
     /// Returns the names of the variables that have no effect.
+    #[cfg(feature = "otlp")]
     pub(crate) fn unused(&self) -> impl Iterator<Item = &str> {
         self.values.keys().filter(|name| !self.used.contains(*name)).map(String::as_str)
     }
@@ -81,6 +112,7 @@ impl Variable {
         self.invalid(format!("`{}` is not supported; use `{}`", self.value, supported.join("` or `")))
     }
 
+    #[cfg(feature = "otlp")]
     pub(crate) fn number(&self) -> Result<u32, Error> {
         self.value.parse().map_err(|_| self.invalid(format!("`{}` is not a whole number", self.value)))
     }

@@ -11,7 +11,9 @@ use std::{
 };
 
 use axum::Router;
-use convoke_axum::{Dashboard, ServedNode, dashboard};
+use convoke_axum::ServedNode;
+#[cfg(feature = "dashboard")]
+use convoke_axum::{Dashboard, dashboard};
 use convoke_core::{App, BoxFuture, Error, Mediator, config_file::Variables};
 use convoke_telemetry::Telemetry;
 use tokio::net::TcpListener;
@@ -26,6 +28,9 @@ const LOG_FORMAT: &str = "CONVOKE_LOG_FORMAT";
 ///
 /// It serves `/dashboard`, `/health`, `/readyz`, `/livez` and `/metrics`. On Ctrl-C or SIGTERM, it shuts down
 /// without losing a request.
+///
+/// The feature `run-lean` leaves out Redis, the dashboard and the OTLP exporter, which the features `redis`, `dashboard`
+/// and `otlp` add. A setting that asks for a missing part fails the startup with an error that names the feature.
 ///
 /// ```no_run
 /// use axum::{Router, routing::post};
@@ -65,6 +70,7 @@ pub fn run(app: App) -> Program {
         #[cfg(feature = "cluster")]
         cluster: None,
         routes: Router::new(),
+        #[cfg(feature = "dashboard")]
         dashboard: dashboard(),
         version: String::new(),
     }
@@ -83,6 +89,7 @@ pub struct Program {
     #[cfg(feature = "cluster")]
     cluster: Option<convoke_cluster::Config>,
     routes: Router<Mediator>,
+    #[cfg(feature = "dashboard")]
     dashboard: Dashboard,
     version: String,
 }
@@ -99,7 +106,7 @@ impl Program {
     /// Sets the URL of the Redis server that stores claims and the outbox. `REDIS_URL` overrides it.
     ///
     /// Handlers can take the connection as `State<redis::Connection>`. Without Redis, NATS stores the claims.
-    /// An app that already has stores keeps them.
+    /// An app that already has stores keeps them. Without the `redis` feature, the program fails at startup.
     pub fn redis(mut self, url: impl Into<String>) -> Self {
         self.said.push(("redis.url", url.into()));
         self
@@ -134,6 +141,7 @@ impl Program {
 
     /// Replaces the dashboard, for example with one that hides fields. `CONVOKE_DASHBOARD_TOKEN` overrides
     /// its token.
+    #[cfg(feature = "dashboard")]
     pub fn dashboard(mut self, dashboard: Dashboard) -> Self {
         self.dashboard = dashboard;
         self
@@ -215,6 +223,7 @@ impl Program {
     async fn describe(self, settings: Settings) -> Result<(), Error> {
         let mut app = self.app;
         app.config_mut().namespace = settings.namespace;
+        #[cfg(feature = "redis")]
         if !app.has_stores() {
             let redis = convoke_redis::Stores::connect_with(settings.redis.unwrap_or_default()).await;
             app = app.state(redis.map_err(start_error)?.connection());

@@ -1,5 +1,5 @@
 mod database;
-#[cfg(test)]
+#[cfg(all(test, feature = "redis"))]
 mod tests;
 
 use std::ffi::OsString;
@@ -78,6 +78,7 @@ pub struct Settings {
     #[serde(default)]
     pub stores: StoresConfig,
     /// The Redis configuration, or `None` if no setting mentions Redis.
+    #[cfg(feature = "redis")]
     pub redis: Option<convoke_redis::Config>,
     /// The SQL database. Only a program that asks for a database uses it.
     #[serde(default)]
@@ -190,6 +191,9 @@ impl Settings {
             .fallback("namespace", Some(&namespace))
             .fallback("redis.key_prefix", key_prefix)
             .fallback("http.drain_delay", Some(DRAIN_DELAY));
+        if cfg!(not(feature = "redis")) && reader.contains("redis") {
+            return Err(without_redis("REDIS_URL or the `redis` settings"));
+        }
         let mut settings = reader.read()?;
         check_namespace(&namespace)?;
         let (source, written) = if reader.contains("listen") {
@@ -233,6 +237,7 @@ impl Settings {
 
     fn share_accepted(&mut self) {
         self.nats.iter_mut().for_each(|nats| nats.accept.extend_from_slice(&self.accept));
+        #[cfg(feature = "redis")]
         self.redis.iter_mut().for_each(|redis| redis.accept.extend_from_slice(&self.accept));
     }
 
@@ -240,6 +245,7 @@ impl Settings {
     fn share_profile(&mut self, is_set: bool) {
         if is_set {
             self.nats.iter_mut().for_each(|nats| nats.profile = self.profile);
+            #[cfg(feature = "redis")]
             self.redis.iter_mut().for_each(|redis| redis.profile = self.profile);
         } else if let Some(nats) = &self.nats {
             self.profile = nats.profile;
@@ -260,6 +266,11 @@ impl Settings {
                 (nats.tls.ca, nats.tls.require) = (ca, true);
             }
         }
+        #[cfg(not(feature = "redis"))]
+        if variables.path("CONVOKE_REDIS_CA").is_some() {
+            return Err(without_redis("CONVOKE_REDIS_CA"));
+        }
+        #[cfg(feature = "redis")]
         if let Some(ca) = variables.path("CONVOKE_REDIS_CA") {
             let redis = self
                 .redis
@@ -281,6 +292,12 @@ fn reader(variables: &Variables) -> Reader<Settings> {
     NAMED
         .iter()
         .fold(Reader::new(&variables).prefix(PREFIX), |reader, (name, key)| reader.variable(name, key))
+}
+
+fn without_redis(setting: &str) -> String {
+    format!(
+        "cannot use {setting}: this program was built without Redis; enable the Cargo feature `redis`, or remove the setting"
+    )
 }
 
 fn auth(variables: &Variables) -> Result<Option<Auth>, String> {

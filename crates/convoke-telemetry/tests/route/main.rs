@@ -1,8 +1,8 @@
 //! What a process says about itself, after one call.
 
-#[cfg(unix)]
+#[cfg(all(unix, feature = "otlp"))]
 mod collector;
-#[cfg(unix)]
+#[cfg(all(unix, feature = "otlp"))]
 mod export;
 
 use axum::{Router, body::Body, extract::Request};

@@ -1,7 +1,6 @@
 //! Connects a program to its servers, and starts its node and its HTTP server.
 use convoke_axum::{ServedNode, fallbacks, health_routes, serve_node};
 use convoke_core::{App, Error, Stores, health::Finding, wiring::BuildError};
-use convoke_redis::Connection;
 use tokio::net::TcpListener;
 use tracing::warn;
 
@@ -10,6 +9,12 @@ use crate::Settings;
 
 impl Program {
     pub(super) async fn start_with(self, settings: &Settings) -> Result<ServedNode, Error> {
+        if cfg!(not(feature = "dashboard")) && settings.dashboard_token.is_some() {
+            return Err(Error::start(
+                "cannot use CONVOKE_DASHBOARD_TOKEN or `dashboard_token`: this program was built without the dashboard; enable the \
+                 Cargo feature `dashboard`, or remove the setting",
+            ));
+        }
         // A port that is taken is found before anything is connected.
         let listener = match self.listener {
             Some(listener) => listener,
@@ -19,12 +24,14 @@ impl Program {
         if let Some(stores) = app.given_stores().cloned() {
             check_stores(stores, settings).await?;
         }
+        #[cfg(feature = "redis")]
         let wants_redis = !app.has_stores();
         #[cfg(any(feature = "postgres", feature = "sqlite"))]
         let app = match self.database {
             Some(database) => database.add_to(app, settings).await?,
             None => app,
         };
+        #[cfg(feature = "redis")]
         let app = if wants_redis { with_redis(app, settings).await? } else { app };
         let app = with_nats(app, settings).await?;
         #[cfg(feature = "cluster")]
@@ -33,11 +40,13 @@ impl Program {
             None => app,
         };
         let node = app.build().map_err(|error| with_remedy(error, settings))?.start().await?;
-        let dashboard = match &settings.dashboard_token {
+        let router = self.routes;
+        #[cfg(feature = "dashboard")]
+        let router = router.merge(match &settings.dashboard_token {
             Some(token) => self.dashboard.allow(token.clone()),
             None => self.dashboard,
-        };
-        let router = self.routes.merge(dashboard).merge(health_routes(self.version));
+        });
+        let router = router.merge(health_routes(self.version));
         let router = fallbacks(router).with_state(node.mediator());
         serve_node(node, listener, router, settings.http.clone())
     }
@@ -72,6 +81,7 @@ async fn check_stores(stores: Stores, settings: &Settings) -> Result<(), Error> 
 }
 
 /// Gives handlers the connection to Redis. Redis also holds the stores, unless a database does.
+#[cfg(feature = "redis")]
 async fn with_redis(app: App, settings: &Settings) -> Result<App, Error> {
     let Some(config) = settings.redis.clone() else { return Ok(app) };
     let stores = convoke_redis::Stores::connect_with(config).await.map_err(start_error)?;
@@ -98,6 +108,10 @@ async fn with_nats(mut app: App, settings: &Settings) -> Result<App, Error> {
 }
 
 /// Names the setting that provides the state which a handler lacks.
+#[cfg_attr(
+    not(feature = "redis"),
+    expect(unused_variables, reason = "only Redis's remedy reads the settings")
+)]
 fn with_remedy(error: BuildError, settings: &Settings) -> Error {
     #[cfg(any(feature = "postgres", feature = "sqlite"))]
     if super::database::is_missing(&error) {
@@ -106,7 +120,8 @@ fn with_remedy(error: BuildError, settings: &Settings) -> Error {
              that the handler takes"
         ));
     }
-    if settings.redis.is_none() && error.lacks_state::<Connection>() {
+    #[cfg(feature = "redis")]
+    if settings.redis.is_none() && error.lacks_state::<convoke_redis::Connection>() {
         return Error::start(format!("{error}\nSet REDIS_URL to the address of Redis"));
     }
     error.into()
