@@ -18,6 +18,7 @@ mod config;
 mod handler;
 pub mod in_process;
 mod message;
+mod old_names;
 mod runtime;
 mod schedule;
 mod workflow;
@@ -45,6 +46,8 @@ pub use message::{
     problem::Problem,
     start_error::{Error, ErrorKind},
 };
+#[doc(hidden)]
+pub use old_names::*;
 pub use runtime::{
     context::Context,
     mediator::Mediator,

@@ -81,6 +81,7 @@ mod dead_letters;
 mod jetstream;
 mod jobs;
 mod lease;
+mod old_names;
 mod partitions;
 mod publisher;
 mod responder;
@@ -101,6 +102,8 @@ pub use connection::incidents::Counters;
 pub use dead_letters::DeadLetters;
 pub use dead_letters::gone_nodes::GoneNode;
 pub use lease::Lease;
+#[doc(hidden)]
+pub use old_names::*;
 pub use partitions::{ConsumerGroups, GroupStatus, RewoundGroup};
 pub use stores::{CHECKPOINT_BYTES_MAX, Stores, StoresConfig};
 pub use transport::Transport;

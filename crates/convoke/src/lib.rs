@@ -88,11 +88,13 @@
 //!
 //! # Cargo features
 //!
-//! No feature is enabled by default. Most services need only `run`.
+//! No feature is enabled by default. Most services need only `run`, or `run-lean` for a faster build.
 //!
 //! | Feature | Adds |
 //! |---|---|
 //! | `run` | `run` and `Settings`: a complete service in one call. Implies `dashboard`, `nats`, `redis`, `telemetry` and `figment`. |
+//! | `run-lean` | The same without Redis, the dashboard and the OTLP exporter. Add `redis`, `dashboard` or `otlp` to get one. |
+//! | `otlp` | The export of traces and metrics to a collector, for `run-lean`. `run` and `telemetry` imply it. |
 //! | `nats` | The `nats` module: the NATS transport, stores and leader lease |
 //! | `redis` | The `redis` module: Redis stores with an outbox |
 //! | `postgres`, `sqlite` | The `sql` module: SQL stores with an outbox and handler transactions |
@@ -105,12 +107,24 @@
 //! | `figment` | The `config_file` module: a reader for files and variables whose errors never show values |
 //! | `clap` | The same rules for variables in a `clap` command line. Implies `figment`. |
 
+// The glob includes the names of earlier releases. The documentation shows only the names listed after it.
+#[cfg(any(feature = "figment", feature = "clap", feature = "cluster", feature = "run-lean"))]
+pub use convoke_core::config_file;
+#[doc(hidden)]
 pub use convoke_core::*;
+pub use convoke_core::{
+    App, BoxError, BoxFuture, Catalog, Command, Config, Context, DeliveryError, Error, ErrorKind, Event,
+    Executed, Extract, Failure, Fault, Fence, Handled, Handler, Invalid, LeaderInfo, Leadership, Mediator,
+    Message, MessageKind, Never, Node, NotLeader, OrFault, Outcome, Problem, Profile, Provide, Query,
+    Rejection, SendError, Service, Singleton, SingletonContext, State, StatusCode, Stores, Tick, Violation,
+    backend, behavior, catalog, codec, crates, dead_letter, description, health, in_process, job, projection,
+    report, request, wiring,
+};
 pub use convoke_macros::{Command, Event, Query, Service, handler, handlers};
 
-#[cfg(feature = "run")]
+#[cfg(feature = "run-lean")]
 mod program;
-#[cfg(feature = "run")]
+#[cfg(feature = "run-lean")]
 mod settings;
 
 #[cfg(feature = "axum")]
@@ -123,12 +137,12 @@ pub use convoke_nats as nats;
 pub use convoke_redis as redis;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub use convoke_sql as sql;
-#[cfg(feature = "telemetry")]
+#[cfg(any(feature = "run-lean", feature = "telemetry"))]
 pub use convoke_telemetry as telemetry;
 
-#[cfg(feature = "run")]
+#[cfg(feature = "run-lean")]
 pub use program::{Program, run};
-#[cfg(feature = "run")]
+#[cfg(feature = "run-lean")]
 pub use settings::{DatabaseSettings, Settings};
 
 #[doc(hidden)]

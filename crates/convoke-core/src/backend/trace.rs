@@ -250,6 +250,12 @@ pub fn parse_traceparent(text: &str) -> Option<SpanContext> {
     span.is_valid().then_some(span)
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `backend::trace::parse_traceparent`")]
+pub fn parse(text: &str) -> Option<SpanContext> {
+    parse_traceparent(text)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

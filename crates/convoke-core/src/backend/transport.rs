@@ -93,6 +93,12 @@ pub trait Transport: Any + Send + Sync {
         letter: DeadLetter,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<u64, TransportError>>;
+    #[doc(hidden)]
+    #[deprecated(note = "use `dead_letter`")]
+    fn bury(&self, letter: DeadLetter, deadline: Instant) -> BoxFuture<'_, Result<(), TransportError>> {
+        let stored = self.dead_letter(letter, deadline);
+        Box::pin(async move { stored.await.map(drop) })
+    }
     /// Returns a handle for listing and replaying dead letters, or `None` if the transport does not support
     /// that.
     fn dead_letters(&self) -> Option<Arc<dyn DeadLetters>> {

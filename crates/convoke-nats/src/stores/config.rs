@@ -23,6 +23,7 @@ pub struct StoresConfig {
     pub claims_bytes_max: u64,
     /// The maximum size of the bucket for checkpoints, workflow steps and schedules. If it is full, none of
     /// them can be stored. Default: 256 MiB.
+    #[serde(alias = "marks_bytes_max")]
     pub inbox_bytes_max: u64,
     /// The maximum size of the bucket for awaited events, which are kept for 30 days. If it is full, new
     /// events are not stored and wake no workflow. Default: 1 GiB.

@@ -9,6 +9,8 @@ mod module_layers;
 mod nats;
 #[cfg(feature = "nats")]
 mod nats_discovery;
+#[cfg(feature = "run-lean")]
+mod old_names;
 mod other_languages;
 mod pipeline;
 mod reports;

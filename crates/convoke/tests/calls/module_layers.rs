@@ -27,6 +27,9 @@ const NATS: Layers = &[
     &["lease"],
 ];
 
+/// The files that define public paths. They are above all layers.
+const ROOT_FILES: [&str; 2] = ["lib.rs", "old_names.rs"];
+
 /// Aliases that `lib.rs` defines.
 const ROOT_ITEMS: [&str; 2] = ["BoxError", "BoxFuture"];
 
@@ -76,7 +79,7 @@ fn violations(package: &str, layers: Layers) -> Vec<String> {
     for file in files {
         let name =
             file.strip_prefix(&root).expect("it is below the root").to_string_lossy().replace('\\', "/");
-        if name == "lib.rs" || name.ends_with("/tests.rs") {
+        if ROOT_FILES.contains(&name.as_str()) || name.ends_with("/tests.rs") {
             continue;
         }
         let Some(own) = name.split(['/', '.']).next().and_then(layer_of) else {

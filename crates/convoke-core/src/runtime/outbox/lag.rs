@@ -21,6 +21,9 @@ pub struct OutboxLag {
     pub oldest: Option<Duration>,
     /// The number of quarantined messages, which the broker has permanently rejected.
     pub set_aside: u64,
+    #[doc(hidden)]
+    #[deprecated(note = "use `set_aside`")]
+    pub parked: u64,
 }
 
 /// The lag of each slot.
@@ -49,10 +52,13 @@ impl SlotLags {
     pub(super) fn total(&self) -> OutboxLag {
         let slots = self.slots();
         let since = slots.iter().filter_map(|slot| slot.since).min();
+        let set_aside = slots.iter().map(|slot| slot.set_aside).sum();
+        #[expect(deprecated, reason = "older programs read `parked`")]
         OutboxLag {
             waiting: slots.iter().map(|slot| slot.waiting).sum(),
             oldest: since.map(|since| since.elapsed()),
-            set_aside: slots.iter().map(|slot| slot.set_aside).sum(),
+            set_aside,
+            parked: set_aside,
         }
     }
 
