@@ -51,12 +51,14 @@ struct OutboxReport {
     waiting: u64,
     oldest_seconds: f64,
     set_aside: u64,
+    /// The earlier name of `set_aside`, which monitors may still read.
+    parked: u64,
 }
 
 impl OutboxReport {
     fn of(lag: OutboxLag) -> Self {
         let oldest_seconds = lag.oldest.map_or(0.0, |age| age.as_secs_f64());
-        Self { waiting: lag.waiting, oldest_seconds, set_aside: lag.set_aside }
+        Self { waiting: lag.waiting, oldest_seconds, set_aside: lag.set_aside, parked: lag.set_aside }
     }
 }
 
@@ -235,6 +237,14 @@ fn not_stored(answer: impl IntoResponse) -> Response {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn quarantined_messages_are_reported_under_both_names() {
+        let mut lag = OutboxLag::default();
+        lag.set_aside = 3;
+        let report = serde_json::to_value(OutboxReport::of(lag)).expect("it is plain data");
+        assert_eq!([&report["setAside"], &report["parked"]], [3, 3]);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn the_log_is_told_once_of_each_problem_and_not_with_every_question() {

@@ -55,6 +55,7 @@ mod health;
 mod input;
 mod message_header;
 mod node;
+mod old_names;
 mod openapi;
 mod problem;
 mod redact;
@@ -76,6 +77,8 @@ pub use message_header::{
     MessageHeader, RequestMediator, WithMessageHeader, message_header, message_header_with,
 };
 pub use node::{ServedNode, StopReport, serve_node};
+#[doc(hidden)]
+pub use old_names::*;
 pub use openapi::{ApiRouter, openapi_route};
 pub use problem::ProblemDetails;
 pub use redirect::redirect_to_leader;

@@ -25,7 +25,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-use super::{PATH, guard};
+use super::{ForwardSecret, PATH, guard};
 use crate::GuardError;
 use crate::serve::{ServeError, certificates};
 
@@ -65,12 +65,16 @@ pub struct HttpForwarder {
 type HttpClient = Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
 
 impl HttpForwarder {
-    /// Creates a forwarder with the secret that all nodes share.
+    /// Creates a forwarder with the secret that all nodes share. Pass a string, and you get a
+    /// `Result<HttpForwarder, GuardError>`.
     ///
     /// # Errors
     /// Returns an error unless the secret consists of at least 32 visible ASCII characters.
-    pub fn new(secret: impl AsRef<str>) -> Result<Self, GuardError> {
-        let secret = secret.as_ref();
+    pub fn new<S: ForwardSecret>(secret: S) -> S::Checked<Self> {
+        S::checked(Self::with_token(secret.token()))
+    }
+
+    fn with_token(secret: &str) -> Result<Self, GuardError> {
         guard(secret)?;
         let mut authorization =
             HeaderValue::try_from(format!("Bearer {secret}")).expect("its characters were checked");

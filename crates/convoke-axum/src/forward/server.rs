@@ -13,7 +13,7 @@ use http_body_util::{BodyExt, LengthLimitError, Limited};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::{PATH, guard};
+use super::{ForwardSecret, PATH, guard};
 use crate::{GuardError, ProblemDetails};
 
 /// The longest time that the body of a forwarded request may take to arrive.
@@ -46,7 +46,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// Returns an error unless the secret consists of at least 32 visible ASCII characters.
-pub fn forward_routes<S>(secret: impl AsRef<str>) -> Result<Router<S>, GuardError>
+pub fn forward_routes<S>(secret: impl ForwardSecret) -> Result<Router<S>, GuardError>
 where
     S: Clone + Send + Sync + 'static,
     Mediator: FromRef<S>,
@@ -59,7 +59,7 @@ where
         };
         answer(&mediator, request.into_body()).await
     };
-    Ok(Router::new().route(PATH, post(handler)).route_layer(guard(secret.as_ref())?))
+    Ok(Router::new().route(PATH, post(handler)).route_layer(guard(secret.token())?))
 }
 
 async fn answer(mediator: &Mediator, body: Body) -> Result<Response, ProblemDetails> {

@@ -94,11 +94,12 @@ pub(crate) struct Differs<'a> {
     pub(crate) secret: &'a str,
     pub(crate) tls: Option<TlsConfig>,
     pub(crate) forwarder: Option<HttpForwarder>,
+    pub(crate) routes: Option<Router<Mediator>>,
 }
 
 impl Default for Differs<'_> {
     fn default() -> Self {
-        Self { secret: SECRET, tls: None, forwarder: None }
+        Self { secret: SECRET, tls: None, forwarder: None, routes: None }
     }
 }
 
@@ -123,7 +124,7 @@ impl Served {
             .route("/numbers", post(command::<Number>()))
             .route("/reject", post(command::<Reject>()))
             .merge(health_routes("1"))
-            .merge(forward_routes(differs.secret).unwrap());
+            .merge(differs.routes.unwrap_or_else(|| forward_routes(differs.secret).unwrap()));
         let router = router.with_state(node.mediator());
         let mut config = ServeConfig::default().body_bytes_max(2 * 1024 * 1024);
         if let Some(tls) = differs.tls {

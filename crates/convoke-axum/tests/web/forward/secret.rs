@@ -35,6 +35,27 @@ async fn a_node_with_another_secret_is_refused_and_nothing_runs() {
 }
 
 #[tokio::test]
+#[expect(deprecated, reason = "tests the deprecated key")]
+async fn only_a_node_with_the_same_forward_key_reaches_the_leader() {
+    use convoke_axum::ForwardKey;
+    assert!(ForwardKey::new([0xff; 15]).is_err());
+    let with_key = |secret: [u8; 16]| {
+        let key = ForwardKey::new(secret).unwrap();
+        assert_eq!(format!("{key:?}"), "ForwardKey");
+        let (forwarder, routes) = (HttpForwarder::new(key.clone()), forward_routes(key).unwrap());
+        Differs { forwarder: Some(forwarder), routes: Some(routes), ..Differs::default() }
+    };
+    let elections = Elections::new();
+    let leader = Served::start_with(&elections, "n1", with_key([0xff; 16])).await;
+    let same = Served::start_with(&elections, "n2", with_key([0xff; 16])).await;
+    let other = Served::start_with(&elections, "n3", with_key([0xfe; 16])).await;
+    elections.elect("n1");
+    assert_eq!(same.node.mediator().send(number("o")).await.unwrap().node, "n1");
+    let refused = other.node.mediator().send(number("o")).await.unwrap_err();
+    assert_eq!((refused.executed(), leader.runs()), (Executed::No, 1));
+}
+
+#[tokio::test]
 async fn a_request_without_the_secret_is_refused_before_its_body_is_read() {
     let (_elections, _n1, n2) = pair().await;
     for authorization in ["", "authorization: Bearer 0123456789abcdef0123456789abcdeX\r\n"] {
