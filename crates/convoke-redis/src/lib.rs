@@ -27,6 +27,7 @@ mod connection;
 mod error;
 mod inbox;
 mod keys;
+mod old_names;
 mod outbox;
 mod outbox_admin;
 mod outbox_drain;
@@ -44,6 +45,8 @@ pub use config::Config;
 pub use connection::Connection;
 pub use error::{Error, ErrorKind};
 pub use inbox::CHECKPOINT_BYTES_MAX;
+#[doc(hidden)]
+pub use old_names::*;
 pub use script::LuaScript;
 pub use slot::Slot;
 pub use stores::Stores;

@@ -26,14 +26,14 @@ static RETRY: LazyLock<LuaScript> = LazyLock::new(|| LuaScript::new(include_str!
 const PAGE_MAX: usize = 1000;
 
 /// The outbox of one service.
-#[derive(Debug)]
-struct ServiceOutbox {
+#[derive(Debug, Clone)]
+pub struct ServiceOutbox {
     stores: Stores,
     scope: String,
 }
 
 impl Stores {
-    /// Returns a handle for inspecting a service's outbox.
+    /// Returns an [`OutboxAdmin`] for inspecting a service's outbox.
     ///
     /// ```no_run
     /// # async fn look(stores: convoke_redis::Stores) -> Result<(), convoke_core::backend::store::StoreError> {
@@ -48,7 +48,7 @@ impl Stores {
     /// # }
     /// ```
     #[must_use]
-    pub fn outbox(&self, namespace: &str, service: &str) -> impl OutboxAdmin + use<> {
+    pub fn outbox(&self, namespace: &str, service: &str) -> ServiceOutbox {
         ServiceOutbox { stores: self.clone(), scope: format!("{namespace}:{service}") }
     }
 }
