@@ -19,8 +19,7 @@
 //! - [`permissions()`] generates the NATS permissions that a service needs.
 //!
 //! You can create a transport while the server is down. It connects in the background and reports its state
-//! in the node's health. It creates the streams, consumers and buckets that it needs. If an existing stream
-//! or bucket has different settings, the node fails at startup.
+//! in the node's health. It creates the streams, consumers and buckets that it needs. It raises their limits to its settings, and never lowers them.
 //!
 //! # Subjects
 //!

@@ -5,8 +5,7 @@ use tokio::sync::Semaphore;
 
 use crate::base::{error::Error, subjects};
 
-/// The configuration of the NATS stores. Use the same values on all nodes of a namespace, because an existing
-/// bucket is never modified.
+/// The configuration of the NATS stores. If nodes disagree about a bucket's size, the largest applies.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
