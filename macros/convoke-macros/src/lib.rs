@@ -18,25 +18,25 @@ mod service;
 mod shape;
 mod wire_name;
 
-#[doc = include_str!("../docs/command.md")]
+#[cfg_attr(not(doctest), doc = include_str!("../docs/command.md"))]
 #[proc_macro_derive(Command, attributes(command))]
 pub fn command(input: TokenStream) -> TokenStream {
     message::expand(input.into(), message::Kind::Command).into()
 }
 
-#[doc = include_str!("../docs/query.md")]
+#[cfg_attr(not(doctest), doc = include_str!("../docs/query.md"))]
 #[proc_macro_derive(Query, attributes(query))]
 pub fn query(input: TokenStream) -> TokenStream {
     message::expand(input.into(), message::Kind::Query).into()
 }
 
-#[doc = include_str!("../docs/event.md")]
+#[cfg_attr(not(doctest), doc = include_str!("../docs/event.md"))]
 #[proc_macro_derive(Event, attributes(event))]
 pub fn event(input: TokenStream) -> TokenStream {
     message::expand(input.into(), message::Kind::Event).into()
 }
 
-#[doc = include_str!("../docs/service.md")]
+#[cfg_attr(not(doctest), doc = include_str!("../docs/service.md"))]
 #[proc_macro_derive(Service, attributes(service))]
 pub fn service(input: TokenStream) -> TokenStream {
     service::expand(input.into()).into()
@@ -51,7 +51,7 @@ pub fn handlers(args: TokenStream, item: TokenStream) -> TokenStream {
     handlers::expand(args.into(), item.into()).into()
 }
 
-#[doc = include_str!("../docs/handler.md")]
+#[cfg_attr(not(doctest), doc = include_str!("../docs/handler.md"))]
 #[doc(alias = "consumer")]
 #[doc(alias = "subscriber")]
 #[doc(alias = "consumer group")]
