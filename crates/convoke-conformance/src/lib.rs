@@ -17,27 +17,23 @@
 //! - [`TcpProxy`] and [`NatsCluster`] inject network and server failures.
 
 #[cfg(unix)]
-mod disk;
-pub mod history;
-#[cfg(unix)]
 mod nats_cluster;
 pub mod outbox;
 pub mod projections;
-mod proxy;
 #[cfg(unix)]
 mod redis_sentinels;
-mod soak;
 pub mod stores;
 pub mod transport;
 
 #[cfg(unix)]
-pub use disk::Disk;
+#[doc(inline)]
+pub use convoke_testing::Disk;
+#[doc(inline)]
+pub use convoke_testing::{history, is_soak, proptest_cases, proxy::TcpProxy};
 #[cfg(unix)]
 pub use nats_cluster::NatsCluster;
-pub use proxy::TcpProxy;
 #[cfg(unix)]
 pub use redis_sentinels::RedisSentinels;
-pub use soak::{is_soak, proptest_cases};
 
 /// Generates one `#[tokio::test]` per outbox guarantee.
 ///

@@ -1,5 +1,6 @@
 //! Whether a handler that runs again, after a death at any of its awaits, leaves the same behind.
 
+mod constructors;
 mod diff;
 mod effects;
 mod run;

@@ -25,6 +25,7 @@ pub mod hooks;
 mod hostile;
 #[cfg(feature = "idempotence")]
 mod idempotent;
+mod old_names;
 pub mod outside;
 #[cfg(unix)]
 pub mod servers;
@@ -40,6 +41,8 @@ pub use faults::{FAULTS_MAX, Faults, SEED_VARIABLE};
 pub use hostile::HostileRequests;
 #[cfg(feature = "idempotence")]
 pub use idempotent::{Subject, assert_idempotent};
+#[doc(hidden)]
+pub use old_names::*;
 #[cfg(unix)]
 pub use test_process::TestProcess;
 #[cfg(unix)]

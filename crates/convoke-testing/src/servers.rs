@@ -37,6 +37,8 @@ mod process;
 mod redis;
 mod skip;
 
+#[doc(hidden)]
+pub use crate::old_names::load_balancers::*;
 pub use browser::Browser;
 pub use certificates::Certificates;
 pub use error::{Error, ErrorKind};

@@ -1,39 +1,32 @@
-use std::{fmt, pin::Pin, sync::Arc};
+use std::{fmt, sync::Arc};
 
 use convoke_core::App;
+
+use super::constructors::{Made, MakeApp, MakeWorld, NewWorld, OfWorld};
 
 /// The system that [`assert_idempotent`](crate::assert_idempotent) tests: an app, the external state that
 /// outlives its nodes, and an optional probe.
 pub struct Subject<W> {
-    pub(super) world: Box<dyn Fn() -> Made<'static, W> + Send + Sync>,
+    pub(super) world: Box<NewWorld<W>>,
     pub(super) app: Box<OfWorld<W, App>>,
     pub(super) probe: Box<OfWorld<W, String>>,
 }
-
-/// Makes something of the world.
-pub(super) type OfWorld<W, T> = dyn for<'a> Fn(&'a W) -> Made<'a, T> + Send + Sync;
-/// What is being made.
-pub(super) type Made<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 impl<W: 'static> Subject<W> {
     /// Creates a subject from two constructors.
     ///
     /// `world` creates the external state, such as a fake database, once per run. `app` builds the app from
     /// that state each time the node starts. Anything that `app` creates is lost in a crash.
-    pub fn new(
-        world: impl AsyncFn() -> W + Send + Sync + 'static,
-        app: impl AsyncFn(&W) -> App + Send + Sync + 'static,
-    ) -> Self {
-        let (world, app) = (Arc::new(world), Arc::new(app));
+    ///
+    /// Pass two async closures: `async || W` and `async |world: &W| App`. If `W` implements `Default`, you can
+    /// also pass two plain functions or closures.
+    pub fn new<Form, A>(world: impl MakeWorld<W, Form>, app: A) -> Self
+    where
+        Form: MakeApp<W, A>,
+    {
         Self {
-            world: Box::new(move || {
-                let world = world.clone();
-                Box::pin(async move { world().await })
-            }),
-            app: Box::new(move |of: &W| -> Made<'_, App> {
-                let app = app.clone();
-                Box::pin(async move { app(of).await })
-            }),
+            world: world.boxed(),
+            app: Form::boxed(app),
             probe: Box::new(|_| Box::pin(async { String::new() })),
         }
     }

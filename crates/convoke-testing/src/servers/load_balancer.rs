@@ -46,7 +46,7 @@ impl LoadBalancer {
     /// # Panics
     /// Panics if the server fails to start, or if it is missing and servers are required.
     pub async fn haproxy_or_skip(test: &str, config: &str) -> Option<Self> {
-        skip::started_or_skipped(test, Self::start(&binary::HAPROXY, HAPROXY, config).await)
+        skip::started_or_skipped(test, Self::haproxy(config).await)
     }
 
     /// Starts `nginx`, like [`haproxy_or_skip`](Self::haproxy_or_skip).
@@ -54,14 +54,21 @@ impl LoadBalancer {
     /// # Panics
     /// Panics if the server fails to start, or if it is missing and servers are required.
     pub async fn nginx_or_skip(test: &str, config: &str) -> Option<Self> {
-        let config = config.replacen("http {", NGINX_DIRECTORIES, 1);
-        skip::started_or_skipped(test, Self::start(&binary::NGINX, NGINX, &config).await)
+        skip::started_or_skipped(test, Self::nginx(config).await)
     }
 
     /// The address for clients: `http://127.0.0.1:<port>`.
     #[must_use]
     pub fn url(&self) -> String {
         format!("http://127.0.0.1:{}", self.port())
+    }
+
+    pub(crate) async fn haproxy(config: &str) -> Result<Self, Error> {
+        Self::start(&binary::HAPROXY, HAPROXY, config).await
+    }
+
+    pub(crate) async fn nginx(config: &str) -> Result<Self, Error> {
+        Self::start(&binary::NGINX, NGINX, &config.replacen("http {", NGINX_DIRECTORIES, 1)).await
     }
 
     async fn start(program: &WantedProgram, arguments: &[&str], config: &str) -> Result<Self, Error> {

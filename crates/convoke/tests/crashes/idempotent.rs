@@ -30,6 +30,18 @@ fn what_is_stored_under_the_messages_id_may_run_again() {
 }
 
 #[test]
+fn a_subject_of_plain_closures_passes_and_fails_like_an_async_one() {
+    let plain = |handlers: fn(App) -> App| {
+        Subject::new(Bank::default, move |bank| handlers(App::new("shop").node("n1").state(bank.clone())))
+            .probe(async |bank| bank.rows())
+    };
+    assert_idempotent(plain(|app| app.function(pay_under_its_id)), Order { cents: 5 });
+    let tried = catch_unwind(|| assert_idempotent(plain(|app| app.function(pay_anew)), Order { cents: 5 }));
+    let text = *tried.expect_err("it passes").downcast::<String>().unwrap();
+    assert!(text.starts_with("`shop.order.v1` is not idempotent"), "{text}");
+}
+
+#[test]
 fn an_event_and_what_it_leads_to_may_come_again() {
     assert_idempotent(subject(|app| app.function(charge).function(mail_once)), Paid { cents: 5 });
 }

@@ -4,11 +4,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use convoke_testing::{
+use tempfile::TempDir;
+
+use crate::{
     EVENTUALLY_WITHIN,
     servers::{Error, started_or_skipped},
 };
-use tempfile::TempDir;
 
 const SIZE: &str = "512M";
 
@@ -28,7 +29,7 @@ impl Disk {
     /// Creates a disk. If mounting is not permitted, it prints a notice and returns `None`.
     ///
     /// # Panics
-    /// Panics if mounting is not permitted and [`servers`](convoke_testing::servers) are required.
+    /// Panics if mounting is not permitted and [`servers`](crate::servers) are required.
     #[must_use]
     pub fn new_or_skip(test: &str) -> Option<Self> {
         Self::of_size_or_skip(test, SIZE)

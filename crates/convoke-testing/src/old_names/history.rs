@@ -6,6 +6,7 @@
 //! never.
 //!
 //! ```
+//! # use convoke_testing as convoke_conformance;
 //! use convoke_conformance::history::{Limits, Recorder, Register, RegisterAnswer, RegisterCall, check};
 //!
 //! let recorder = Recorder::new();

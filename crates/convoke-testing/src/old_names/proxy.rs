@@ -22,6 +22,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 /// that stays open but carries no data. Dropping the proxy closes every connection.
 ///
 /// ```no_run
+/// # use convoke_testing::proxy as convoke_conformance;
 /// # async fn test(server: std::net::SocketAddr) -> std::io::Result<()> {
 /// let proxy = convoke_conformance::TcpProxy::start(server).await?;
 /// let url = format!("redis://{}", proxy.address());
