@@ -20,6 +20,9 @@ use crate::{
     settings::{self, Settings},
 };
 
+#[doc(hidden)]
+pub use crate::old_names::dead::*;
+
 /// The longest time that one question may take.
 const ANSWER_WAIT: Duration = Duration::from_secs(10);
 
@@ -38,6 +41,7 @@ impl DeadLetterDesk {
     /// Returns an error if the server is unreachable or rejects the credentials, or if the settings are invalid.
     pub async fn open(settings: &Settings) -> Result<Self, CommandFailure> {
         let transport = settings::connect(settings).await?;
+        transport.client_of(&settings.namespace)?.check_format().await?;
         let letters = transport.dead_letters_of(&settings.namespace)?;
         Ok(Self { letters, _transport: transport })
     }

@@ -41,7 +41,9 @@ pub(crate) async fn run(
     settings: &Settings,
     printer: &Printer,
 ) -> Result<Exit, CommandFailure> {
-    let groups: ConsumerGroups = settings::connect(settings).await?.client_of(&settings.namespace)?.groups();
+    let client = settings::connect(settings).await?.client_of(&settings.namespace)?;
+    client.check_format().await?;
+    let groups: ConsumerGroups = client.groups();
     match command {
         GroupCommand::Status { service } => {
             let all = groups.list().await?.into_iter();

@@ -100,6 +100,7 @@ pub async fn publish(
     };
     let (json, envelope) = (content(message)?.ok_or_else(none)?, envelope(message, None)?);
     let client = settings::connect(settings).await?.client_of(&settings.namespace)?;
+    client.check_format().await?;
     let deadline = deadline(settings, message);
     client.publish(&message.name, key, &payload(&json), &envelope, deadline).await?;
     Ok(StoredEvent { id: envelope.id() })

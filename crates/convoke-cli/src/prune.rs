@@ -34,6 +34,7 @@ pub async fn remove_gone_nodes(
 ) -> Result<PruneResult, CommandFailure> {
     let transport = settings::connect(settings).await?;
     let client = transport.client_of(&settings.namespace)?;
+    client.check_format().await?;
     let mut gone = client.gone_nodes().await?;
     gone.retain(|gone| flags.service.as_ref().is_none_or(|service| *service == gone.service));
     gone.retain(|gone| flags.nodes.is_empty() || flags.nodes.contains(&gone.node));

@@ -6,6 +6,7 @@ pub(crate) mod fire;
 pub(crate) mod health;
 pub(crate) mod incidents;
 pub(crate) mod lame_duck;
+mod optional_calls;
 pub(crate) mod request;
 pub(crate) mod stall;
 
@@ -20,6 +21,7 @@ use crate::{
 };
 use attempts::{FailedAttempts, TlsStart};
 use lame_duck::ServerMove;
+use optional_calls::OptionalCalls;
 
 /// The interval at which the client's state is compared with what its events said; it drops events in a storm.
 const RECONCILE: Duration = Duration::from_millis(250);
@@ -40,6 +42,7 @@ pub(crate) struct ServerConnection {
     moves: ServerMove,
     state: Arc<watch::Sender<LinkState>>,
     troubles: Arc<RecentIncidents>,
+    optional_calls: Arc<OptionalCalls>,
 }
 
 /// The state of the connection.
@@ -109,9 +112,13 @@ impl ServerConnection {
         let servers = config.check()?;
         let state = Arc::new(watch::Sender::new(LinkState::default()));
         let troubles = Arc::new(RecentIncidents::default());
-        let (told, heard) = (Arc::clone(&state), Arc::clone(&troubles));
+        let optional_calls = Arc::new(OptionalCalls::default());
+        let (told, heard, optional) =
+            (Arc::clone(&state), Arc::clone(&troubles), Arc::clone(&optional_calls));
         let options = config.options()?.event_callback(move |event| {
-            note(&told, &heard, event);
+            if !denial(&event).is_some_and(|denied| optional.deny(&denied)) {
+                note(&told, &heard, event);
+            }
             std::future::ready(())
         });
         let (attempted, tls) = (Arc::clone(&state), TlsStart::of(config));
@@ -128,7 +135,8 @@ impl ServerConnection {
         let (servers, domain, moves) = (config.servers(), config.domain.clone(), ServerMove::default());
         let jetstream = jetstream::ContextBuilder::new().timeout(API_TIMEOUT);
         let jetstream = jetstream.api_prefix(api_prefix(domain.as_deref())).build(client.clone());
-        let link = Arc::new(Self { client, jetstream, servers, domain, moves, state, troubles });
+        let link =
+            Arc::new(Self { client, jetstream, servers, domain, moves, state, troubles, optional_calls });
         tokio::spawn(reconcile(Arc::downgrade(&link)));
         Ok(link)
     }
@@ -176,6 +184,11 @@ impl ServerConnection {
         &self.troubles
     }
 
+    /// The calls for which a missing permission is no problem.
+    pub(crate) fn optional_calls(&self) -> &OptionalCalls {
+        &self.optional_calls
+    }
+
     /// Returns `true` if there is a connection now.
     pub(crate) fn is_connected(&self) -> bool {
         self.client.connection_state() == State::Connected
@@ -214,6 +227,11 @@ pub(crate) fn api_prefix(domain: Option<&str>) -> String {
     domain.map_or_else(|| "$JS.API".to_owned(), |domain| format!("$JS.{domain}.API"))
 }
 
+fn denial(event: &Event) -> Option<DeniedSubject> {
+    let Event::ServerError(ServerError::Other(text)) = event else { return None };
+    DeniedSubject::read(text)
+}
+
 fn note(state: &watch::Sender<LinkState>, troubles: &RecentIncidents, event: Event) {
     match event {
         Event::Connected => state.send_modify(|state| {
@@ -243,11 +261,9 @@ fn note(state: &watch::Sender<LinkState>, troubles: &RecentIncidents, event: Eve
                 "messages were dropped because they were not read fast enough: add nodes, or processors to this one",
             );
         }
-        Event::ServerError(error) => {
+        Event::ServerError(ref error) => {
             tracing::warn!(%error, "the NATS server reported an error");
-            if let ServerError::Other(text) = error
-                && let Some(denied) = DeniedSubject::read(&text)
-            {
+            if let Some(denied) = denial(&event) {
                 let news = |state: &mut LinkState| {
                     state.denied.len() < DeniedSubject::MAX && state.denied.insert(denied)
                 };

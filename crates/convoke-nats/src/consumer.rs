@@ -43,8 +43,8 @@ use crate::{
     server::ServerAccess,
 };
 use caught_up::CaughtUp;
+pub(crate) use declaration::declaration;
 use declaration::{CEILING, IN_HAND};
-pub(crate) use declaration::{COMPARED_BY_NODES_ALONE, declaration};
 use in_flight::UnsettledEvents;
 pub(crate) use info::ConsumerInfo;
 pub(crate) use partition::ReadingEnd;
@@ -109,6 +109,8 @@ struct AttachedConsumer {
     acknowledged: u64,
     /// The most messages that the server allows in one pull.
     batch_max: Option<usize>,
+    /// The consumer's own ack wait, which may differ from the node's setting.
+    ack_wait: Option<Duration>,
 }
 
 impl EventConsumer {

@@ -5,4 +5,7 @@ pub(crate) mod declare;
 pub(crate) mod diff;
 pub(crate) mod dry_run;
 pub(crate) mod event_index;
+pub(crate) mod format;
+pub(crate) mod raise;
+pub(crate) mod stream_limits;
 pub(crate) mod stream_reader;

@@ -130,6 +130,9 @@ impl StreamPublisher {
         if !self.link.is_connected() && !Box::pin(self.link.is_usable(deadline)).await {
             return Err(TransportErrorKind::Unavailable.into());
         }
+        if self.vitals.holds_writes() {
+            Box::pin(self.vitals.writable(deadline)).await?;
+        }
         let mut unknown = None;
         loop {
             let attempt_ends = deadline.min(Instant::now() + CONFIRM_MAX);

@@ -7,7 +7,12 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::{
     base::{config::Config, error::Error, work_in_flight::WorkInFlight},
     connection::lame_duck,
-    connection::{ServerConnection, health::TransportVitals, request::RequestInbox},
+    connection::{
+        ServerConnection,
+        health::{ServerStanding, TransportVitals},
+        request::RequestInbox,
+    },
+    jetstream::stream_limits::StreamLimits,
     jobs::JobState,
     publisher::StreamPublisher,
 };
@@ -21,6 +26,7 @@ pub(crate) struct ServerAccess {
     pub(crate) health: Arc<TransportVitals>,
     pub(crate) work: Arc<WorkInFlight>,
     pub(crate) jobs: Arc<JobState>,
+    pub(crate) limits: Arc<StreamLimits>,
     _lame_duck: Arc<AbortOnDropHandle<()>>,
 }
 
@@ -43,6 +49,17 @@ impl ServerAccess {
             health,
             work: Arc::default(),
             jobs: Arc::new(JobState::new()),
+            limits: Arc::default(),
         })
+    }
+
+    /// Stops the node's work and writes if a check of the storage format has failed for good. Returns the same error.
+    pub(crate) fn stop_at_format(&self, error: Error) -> Error {
+        if error.is_permanent() {
+            self.health.hold_writes(true);
+            self.health.set(ServerStanding::Failed(error.to_string()));
+            self.work.leaving.cancel();
+        }
+        error
     }
 }

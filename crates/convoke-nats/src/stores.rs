@@ -2,7 +2,7 @@
 //!
 //! # Where
 //! Three buckets per namespace, which `nats kv` can show: `<NAMESPACE>_CLAIMS`, `<NAMESPACE>_INBOX` and, where handlers wait for events,
-//! `<NAMESPACE>_AWAITED`. Whoever comes first declares them; one that differs is never changed. A claim is at `<scope>.<key in base64url>`, with `/` for
+//! `<NAMESPACE>_AWAITED`. The first node that needs one creates it. A claim is at `<scope>.<key in base64url>`, with `/` for
 //! each `:` of the scope. A key that is a UUID in lower case with hyphens is written as `=` and its 16 bytes in base64url.
 //!
 //! # Why one completed run holds
@@ -152,9 +152,9 @@ impl Stores {
             window: Semaphore::new(config.window),
         });
         let inner = StoresInner {
-            claims: RecordBucket::new(&access, declaration::claims(&config, nats)),
-            inbox: RecordBucket::new(&access, declaration::inbox(&config, nats)),
-            awaited: RecordBucket::new(&access, declaration::awaited(&config, nats)),
+            claims: RecordBucket::new(&access, &config.namespace, declaration::claims(&config, nats)),
+            inbox: RecordBucket::new(&access, &config.namespace, declaration::inbox(&config, nats)),
+            awaited: RecordBucket::new(&access, &config.namespace, declaration::awaited(&config, nats)),
             clock: ServerClock::default(),
             held: HeldClaims::default(),
             waiters: Arc::new(ClaimWaiters::new(link)),

@@ -203,6 +203,12 @@ impl Transport {
             .ok_or_else(|| TransportError::new(TransportErrorKind::Refused, "the transport was not opened"))
     }
 
+    /// Waits for the check of the storage format, unless there is no connection to check it over.
+    async fn writable(&self, deadline: Instant) -> Result<(), TransportError> {
+        let deadline = if self.server.link.is_connected() { deadline } else { Instant::now() };
+        self.server.health.writable(deadline).await
+    }
+
     fn tasks(&self) -> MutexGuard<'_, TransportTasks> {
         self.tasks.lock()
     }
@@ -217,6 +223,7 @@ impl Transport {
             instance: self.instance.clone(),
             buckets: self.stores.lock().buckets(),
         };
+        self.server.health.hold_writes(true);
         let mut standing = self.server.health.watch();
         self.answer_discovery(names).await?; // first, so that a missing permission ends the start
         self.tasks().supervisor = Some(AbortOnDropHandle::new(tokio::spawn(supervisor.run())));
@@ -408,7 +415,7 @@ impl convoke_core::backend::transport::Transport for Transport {
         Some(Arc::new(ServiceParking { names: self.names.get()?.clone(), server: self.server.clone() }))
     }
     fn event_retention(&self) -> Option<Duration> {
-        Some(self.config.events.max_age)
+        Some(self.server.limits.event_age(&self.config))
     }
     fn find_published<'a>(
         &'a self,
@@ -438,7 +445,10 @@ impl convoke_core::backend::transport::Transport for Transport {
         first: u64,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Box<dyn EventReader>, TransportError>> {
-        Box::pin(self.open_reader(names, first, deadline))
+        Box::pin(async move {
+            self.writable(deadline).await?; // a reader is a consumer
+            self.open_reader(names, first, deadline).await
+        })
     }
     fn serve(&self, spec: ServeSpec, serve: Arc<dyn Serve>) -> BoxFuture<'_, Result<(), TransportError>> {
         Box::pin(self.join(spec, serve))

@@ -30,6 +30,7 @@ use crate::{
     jetstream::{
         api::{self, ApiError},
         declare::{self, StreamInfo},
+        format,
     },
     stores::{self, StoresConfig},
 };
@@ -56,6 +57,14 @@ async fn examine(config: &Config, stores: &StoresConfig) -> Result<Vec<Finding>,
     let (link, inbox) = connect(config).await?;
     let mut findings = of_server(&link, config);
     let denied = permissions::denied(&link, &inbox, &names).await;
+    // Before the permissions are judged, because those of another format name other streams.
+    let usable = timeout(ANSWER_WAIT, format::check_namespace(&inbox, &names.namespace)).await;
+    if let Ok(Err(error)) = usable
+        && error.is_permanent()
+    {
+        findings.push(other_format(&error));
+        return Ok(findings); // its streams cannot be compared with this release's
+    }
     if !denied.is_empty() {
         findings.extend(denied);
         return Ok(findings); // what follows asks by the same subjects
@@ -104,6 +113,11 @@ async fn examine(config: &Config, stores: &StoresConfig) -> Result<Vec<Finding>,
     }
     findings.extend(jobs::examine(&link, &inbox, &names, &there).await?);
     Ok(findings)
+}
+
+/// The finding about a storage format that this release may not use. The error includes the remedy.
+fn other_format(error: &Error) -> Finding {
+    Finding::error("storage format", error.to_string())
 }
 
 type Answered = Option<Result<StreamInfo, ApiError>>;

@@ -26,6 +26,7 @@ use crate::{
     },
     connection::denied::DeniedSubject,
     dead_letters::gone_nodes::{self, GoneNode},
+    jetstream::format,
     responder::discovery_responder::job_requests,
     server::ServerAccess,
     wire,
@@ -58,6 +59,16 @@ pub struct NamespaceClient {
 impl NamespaceClient {
     pub(crate) fn new(namespace: &str, server: ServerAccess) -> Result<Self, Error> {
         Ok(Self { names: NodeSubjects::of_namespace(namespace)?, server })
+    }
+
+    /// Checks that this release can use what NATS stores for the namespace. Call it before you change anything there.
+    ///
+    /// It skips the streams that the NATS user may not ask about.
+    ///
+    /// # Errors
+    /// Returns an error if the namespace needs `convoke migrate` or a newer release, or if JetStream is unavailable.
+    pub async fn check_format(&self) -> Result<(), Error> {
+        format::check_namespace(&self.server.requests, &self.names.namespace).await
     }
 
     /// Returns the namespace's consumer groups, to inspect or rewind them.

@@ -58,7 +58,7 @@ pub struct Config {
     pub accept: Vec<String>,
     /// The storage that one replica of the namespace may reserve, in bytes or as a string such as `"2GiB"`. It
     /// scales every stream and bucket whose size you leave at its default. At least 64 MiB. Set it before the
-    /// namespace is first used, because an existing stream is never resized. Default: no scaling, which is the
+    /// namespace is first used, because nodes never shrink a stream. Default: no scaling, which is the
     /// same as 5,760 MiB.
     #[serde(deserialize_with = "super::size::deserialize")]
     pub storage_max: Option<u64>,
@@ -75,7 +75,7 @@ pub struct Config {
     #[serde(with = "convoke_core::backend::duration")]
     pub inactive_threshold: Duration,
     /// How long the server waits for an acknowledgement or progress report before it redelivers a message.
-    /// Default: 4 s.
+    /// If nodes that share a consumer disagree, the longest wait applies. Default: 4 s.
     #[serde(with = "convoke_core::backend::duration")]
     pub ack_wait: Duration,
     /// The number of deliveries after which a message is presumed to crash its node and is dead-lettered.
@@ -88,8 +88,8 @@ pub struct Config {
     pub shared_in_flight_max: Option<u32>,
 }
 
-/// The settings of the event stream. Use the same values on all nodes, because an existing stream is never
-/// modified.
+/// The settings of the event stream. If nodes disagree, the highest value applies: a starting node raises
+/// the stream's limits, and never lowers them.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]

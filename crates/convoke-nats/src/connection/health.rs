@@ -9,10 +9,14 @@ use std::{
 };
 
 use convoke_core::backend::{
+    format::NewerRecords,
     sync::Mutex,
-    transport::{LogLimit, TransportHealth},
+    transport::{LogLimit, TransportError, TransportErrorKind, TransportHealth},
 };
-use tokio::sync::{Notify, watch};
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, timeout_at},
+};
 
 use crate::{base::error::Error, connection::ServerConnection};
 
@@ -41,7 +45,10 @@ pub(crate) struct TransportVitals {
     was_up: AtomicBool,
     /// True if the last publication found no answer, and no stream was seen since.
     unanswered: AtomicBool,
+    /// True until a node has checked the storage format, and after it has found one that it may not use.
+    holds_writes: AtomicBool,
     limit_log: LogLimit,
+    pub(crate) newer_records: NewerRecords,
 }
 
 impl TransportVitals {
@@ -52,7 +59,9 @@ impl TransportVitals {
             idle_consumers: Mutex::default(),
             was_up: AtomicBool::new(false),
             unanswered: AtomicBool::new(false),
+            holds_writes: AtomicBool::new(false),
             limit_log: LogLimit::default(),
+            newer_records: NewerRecords::default(),
         }
     }
     pub(crate) fn watch(&self) -> watch::Receiver<ServerStanding> {
@@ -67,6 +76,28 @@ impl TransportVitals {
             }
             news
         });
+    }
+    pub(crate) fn hold_writes(&self, hold: bool) {
+        self.standing.send_if_modified(|standing| {
+            let hold = hold || matches!(standing, ServerStanding::Failed(_)) && self.holds_writes();
+            self.holds_writes.swap(hold, Ordering::Relaxed) != hold
+        });
+    }
+    pub(crate) fn holds_writes(&self) -> bool {
+        self.holds_writes.load(Ordering::Relaxed)
+    }
+    /// Waits until the node may write to the streams. The error is temporary, so that an outbox keeps its messages.
+    pub(crate) async fn writable(&self, deadline: Instant) -> Result<(), TransportError> {
+        let mut standing = self.watch();
+        let is_decided =
+            |standing: &ServerStanding| !self.holds_writes() || matches!(standing, ServerStanding::Failed(_));
+        drop(timeout_at(deadline, standing.wait_for(is_decided)).await); // the state below decides
+        let why = match &*standing.borrow() {
+            _ if !self.holds_writes() => return Ok(()),
+            ServerStanding::Failed(why) | ServerStanding::Trouble(why) => why.clone(),
+            _ => "the streams of NATS are not checked yet".to_owned(),
+        };
+        Err(TransportError::new(TransportErrorKind::Unavailable, why))
     }
     /// Returns `true` if the streams and the node id were there once.
     pub(crate) fn was_ready(&self) -> bool {
@@ -141,13 +172,13 @@ impl TransportVitals {
     /// The problems that hold up events and no request.
     pub(crate) fn warnings(&self) -> Vec<String> {
         if !self.was_up.load(Ordering::Relaxed) {
-            return Vec::new();
+            return self.newer_records.problems();
         }
         let silent = match &*self.standing.borrow() {
             ServerStanding::Silent(why) => Some(why.clone()),
             _ => None,
         };
-        silent.into_iter().chain(self.idle_consumer()).collect()
+        silent.into_iter().chain(self.idle_consumer()).chain(self.newer_records.problems()).collect()
     }
 
     fn idle_consumer(&self) -> Option<String> {

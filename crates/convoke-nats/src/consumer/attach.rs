@@ -4,8 +4,8 @@ use convoke_core::backend::transport::{Position, StreamNotice, Subscription};
 use serde_json::Value;
 
 use super::{
-    AttachedConsumer, CEILING, COMPARED_BY_NODES_ALONE, ConsumerCursor, ConsumerInfo, EventConsumer, IN_HAND,
-    ReadPosition, TypePositions, declaration, info::READ_UNTIL,
+    AttachedConsumer, CEILING, ConsumerCursor, ConsumerInfo, EventConsumer, IN_HAND, ReadPosition,
+    TypePositions, declaration, info::READ_UNTIL,
 };
 use crate::{
     base::{
@@ -16,7 +16,8 @@ use crate::{
         api::{self, ApiError},
         consumer_limits,
         declare::StreamInfo,
-        diff,
+        diff::{Differences, Verdict},
+        format, raise,
     },
 };
 
@@ -84,6 +85,7 @@ impl EventConsumer {
             handled: TypePositions::of(info),
             acknowledged: 0,
             batch_max: consumer_limits::batch_max(&info.config),
+            ack_wait: declaration::ack_wait(&info.config),
         }
     }
 
@@ -117,6 +119,8 @@ impl EventConsumer {
         let asked =
             self.server.requests.api::<StreamInfo>(&format!("STREAM.INFO.{stream}"), &Value::Null).await;
         let state = asked.map_err(|error| self.failed(&error))?;
+        self.check_format("stream", &state.config)?;
+        self.server.limits.note(&self.names, &state.config);
         if cursor.epoch.is_some_and(|known| known != state.epoch()) {
             tracing::warn!(consumer = self.name, stream, "the stream was recreated or restored");
             (cursor.suspects_until, cursor.first_end) = (0, None);
@@ -124,6 +128,17 @@ impl EventConsumer {
             std::mem::take(&mut cursor.flight).forget();
         }
         Ok(state)
+    }
+
+    /// Stops the node if the format of a stream or consumer is not for this release.
+    pub(super) fn check_format(&self, kind: &str, config: &Value) -> Result<(), Error> {
+        format::check(kind, config).map_err(|error| self.server.stop_at_format(error))
+    }
+
+    /// Call it before you create a consumer that has no predecessor, because a newer release may have renamed that.
+    pub(super) async fn check_namespace(&self) -> Result<(), Error> {
+        let checked = format::check_namespace(&self.server.requests, &self.names.namespace).await;
+        checked.map_err(|error| self.server.stop_at_format(error))
     }
 
     /// Removes a consumer; one that is gone already is no error.
@@ -142,6 +157,7 @@ impl EventConsumer {
 
     /// Starts at the beginning: a work queue holds only what is to be done, and a group's claims drop the repeats.
     async fn create(&self, stream: &str) -> Result<ConsumerInfo, Error> {
+        self.check_namespace().await?;
         let mut config = self.config();
         config["deliver_policy"] = "all".into();
         self.write(stream, &self.name, config, "create").await
@@ -153,28 +169,72 @@ impl EventConsumer {
         info: ConsumerInfo,
         cursor: &ConsumerCursor,
     ) -> Result<ConsumerInfo, Error> {
-        let wanted = self.config();
-        let differences = diff::differences(&wanted, &info.config, &COMPARED_BY_NODES_ALONE);
-        if !differences.is_empty() {
-            return Err(Error::refused(format!(
-                "the consumer {} of the stream {stream} differs from what this node declares: {}. Correct the \
-                 configuration, or remove it with `nats consumer rm {stream} {}`, which loses its position",
-                self.name,
-                differences.join("; "),
-                self.name
-            )));
-        }
+        let (wanted, name) = (self.config(), &self.name);
+        let differences = self.differences(stream, &wanted, &info.config)?;
         // only at the first attach: nodes of two versions would else undo each other's change for ever
-        let same_bounds = [CEILING, IN_HAND].iter().all(|bound| wanted[bound] == info.config[bound]);
-        if cursor.epoch.is_some() || same_bounds {
+        if cursor.epoch.is_some() {
             return Ok(info);
         }
-        tracing::info!(consumer = self.name, "updating the consumer's limits");
-        let mut changed = info.config;
-        for bound in [CEILING, IN_HAND] {
-            changed[bound] = wanted[bound].clone();
+        let mut changed = info.config.clone();
+        if let Some(fields) = differences.listed(Verdict::Raise) {
+            match raise::older_node(&self.server.link, &self.names.namespace).await? {
+                Some(node) => tracing::warn!(
+                    consumer = name,
+                    fields,
+                    node,
+                    "the consumer keeps its ack wait, because a node of an older release would reject another one"
+                ),
+                None => differences.raise(&wanted, &mut changed),
+            }
         }
-        self.write(stream, &self.name, changed, "update").await
+        if !self.set_bounds(&wanted, &info.config, &mut changed) {
+            return Ok(info);
+        }
+        // The wait for older nodes took a while, and others write their positions into the metadata.
+        changed["metadata"] = self.progress(stream, name).await?.config["metadata"].take();
+        self.write(stream, name, changed, "update").await
+    }
+
+    /// Compares a consumer with its declaration. Fails if the node cannot read it.
+    pub(super) fn differences(
+        &self,
+        stream: &str,
+        wanted: &Value,
+        actual: &Value,
+    ) -> Result<Differences, Error> {
+        self.check_format("consumer", actual)?;
+        let (name, differences) = (&self.name, Differences::of_consumer(wanted, actual));
+        if let Some(fatal) = differences.listed(Verdict::Fatal) {
+            return Err(Error::refused(format!(
+                "the consumer {name} of the stream {stream} differs from what this node declares: {fatal}. Correct the \
+                 configuration, or remove it with `nats consumer rm {stream} {name}`, which loses its position"
+            )));
+        }
+        if let Some(differences) = differences.listed(Verdict::Tolerated) {
+            tracing::info!(
+                consumer = name,
+                differences,
+                "the consumer exceeds this node's settings and is left as it is"
+            );
+        }
+        Ok(differences)
+    }
+
+    /// Puts this node's bounds into `changed`, unless a newer release has set them. Returns `true` and logs the change if
+    /// `changed` then differs from `actual`.
+    pub(super) fn set_bounds(&self, wanted: &Value, actual: &Value, changed: &mut Value) -> bool {
+        if !format::is_newer(actual) {
+            [CEILING, IN_HAND].into_iter().for_each(|bound| changed[bound] = wanted[bound].clone());
+        }
+        let mut is_changed = false;
+        for setting in [CEILING, IN_HAND, "ack_wait"] {
+            let (before, after) = (&actual[setting], &changed[setting]);
+            if before != after {
+                tracing::info!(consumer = self.name, setting, %before, %after, "updating the consumer");
+                is_changed = true;
+            }
+        }
+        is_changed
     }
 
     pub(super) async fn write(

@@ -11,26 +11,15 @@ use crate::base::config::Config;
 pub(crate) const CEILING: &str = "max_deliver";
 /// The setting that bounds how many messages may be in hand, over all that read from it.
 pub(crate) const IN_HAND: &str = "max_ack_pending";
-/// The settings that are compared by themselves, or that the server adds.
-pub(crate) const COMPARED_BY_NODES_ALONE: [&str; 13] = [
-    CEILING,
-    IN_HAND,
-    "deliver_policy",
-    "opt_start_seq",
-    "opt_start_time",
-    "filter_subject",
-    "filter_subjects",
-    "metadata",
-    "description",
-    "max_waiting",
-    "replay_policy",
-    "priority_policy",
-    "name",
-];
 /// Requests for messages that may wait at a consumer which nodes share; each of them has up to three there.
 const REQUESTS_MAX: usize = 16 * 1024;
 /// The time for which the server keeps a view's consumer after its node is gone.
 const VIEW_INACTIVE: Duration = Duration::from_secs(60);
+
+/// The ack wait in a consumer's configuration.
+pub(super) fn ack_wait(config: &Value) -> Option<Duration> {
+    config["ack_wait"].as_u64().filter(|nanos| *nanos > 0).map(Duration::from_nanos)
+}
 
 /// The consumer of a subscription, except for where it starts.
 pub(crate) fn declaration(

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{
-    ATTACH_BACKOFF, AttachedConsumer, CEILING, ConsumerCursor, EventConsumer, IN_HAND, declaration,
-    session::SessionEnd,
+    ATTACH_BACKOFF, AttachedConsumer, ConsumerCursor, EventConsumer, declaration, session::SessionEnd,
 };
 use crate::{
     jetstream::{
@@ -19,8 +18,6 @@ use crate::{
 
 /// How long the server keeps a consumer that no node reads. Its commands stay; only their delivery counts are lost.
 const UNREAD_MAX: Duration = Duration::from_hours(24);
-/// The settings that a node updates when it first attaches: the nodes of two services may share the consumer.
-const UPDATED: [&str; 3] = [CEILING, IN_HAND, "ack_wait"];
 
 #[derive(Deserialize)]
 struct KnownConsumer {
@@ -68,21 +65,14 @@ impl EventConsumer {
         let stream = self.names.stream(self.source);
         let state = self.stream_state(&stream, cursor).await;
         let epoch = state.map_err(|error| AttachFailure::Other(error.to_string()))?.epoch();
-        let declared = self.declare_jobs(&stream, queue, cursor.epoch.is_none()).await;
-        let declared = declared.map_err(|error| match error.err_code() {
-            api::FILTERS_OVERLAP => AttachFailure::Covered,
-            api::CONSUMERS_MAX => AttachFailure::Other(format!(
-                "the stream {stream} has reached its limit of consumers, and each type of command needs one; raise \
-                 the server's `default_max_consumers` or the account's `max_consumers`"
-            )),
-            _ => AttachFailure::Other(self.failed(&error).to_string()),
-        })?;
+        let declared = self.declare_jobs(&stream, queue, cursor.epoch.is_none()).await?;
         cursor.epoch = Some(epoch);
         Ok(AttachedConsumer {
             name: self.name.clone(),
             inbox: self.server.link.client().new_inbox(),
             epoch,
             batch_max: consumer_limits::batch_max(&declared.config),
+            ack_wait: declaration::ack_wait(&declared.config),
             ..AttachedConsumer::default()
         })
     }
@@ -94,23 +84,31 @@ impl EventConsumer {
         stream: &str,
         queue: &JobQueue,
         first: bool,
-    ) -> Result<KnownConsumer, ApiError> {
+    ) -> Result<KnownConsumer, AttachFailure> {
         let Self { name, spec, config, names, server, .. } = self;
         let wanted =
             declaration(&spec.subscription, name, &[queue.filter(names)], spec.in_flight_max, config);
         let verb = format!("CONSUMER.INFO.{stream}.{name}");
         let (mut config, action) = match server.requests.api::<KnownConsumer>(&verb, &Value::Null).await {
-            Ok(KnownConsumer { mut config }) if config.is_object() => {
-                let is_same = UPDATED.iter().all(|setting| config[setting] == wanted[setting])
-                    && config["metadata"][SERVICE_METADATA] == names.service;
-                if is_same || !first {
+            Ok(KnownConsumer { config }) if config.is_object() => {
+                let differences = self.differences(stream, &wanted, &config);
+                let differences = differences.map_err(|error| AttachFailure::Other(error.to_string()))?;
+                if !first {
                     return Ok(KnownConsumer { config });
                 }
-                UPDATED.into_iter().for_each(|setting| config[setting] = wanted[setting].clone());
-                (config, "update")
+                let mut changed = config.clone();
+                differences.raise(&wanted, &mut changed); // every release accepts any ack wait here
+                let is_changed = self.set_bounds(&wanted, &config, &mut changed);
+                if !is_changed && config["metadata"][SERVICE_METADATA] == names.service {
+                    return Ok(KnownConsumer { config });
+                }
+                (changed, "update")
             }
-            Err(error) if error.err_code() != api::CONSUMER_NOT_FOUND => return Err(error),
+            Err(error) if error.err_code() != api::CONSUMER_NOT_FOUND => {
+                return Err(self.job_failure(stream, &error));
+            }
             _ => {
+                self.check_namespace().await.map_err(|error| AttachFailure::Other(error.to_string()))?;
                 let mut config = wanted;
                 config["deliver_policy"] = "all".into();
                 config["inactive_threshold"] =
@@ -118,7 +116,19 @@ impl EventConsumer {
                 (config, "create")
             }
         };
-        config["metadata"] = json!({ SERVICE_METADATA: names.service });
-        server.requests.write_consumer(stream, name, config, action).await
+        config["metadata"][SERVICE_METADATA] = names.service.as_str().into();
+        let written = server.requests.write_consumer(stream, name, config, action).await;
+        written.map_err(|error| self.job_failure(stream, &error))
+    }
+
+    fn job_failure(&self, stream: &str, error: &ApiError) -> AttachFailure {
+        match error.err_code() {
+            api::FILTERS_OVERLAP => AttachFailure::Covered,
+            api::CONSUMERS_MAX => AttachFailure::Other(format!(
+                "the stream {stream} has reached its limit of consumers, and each type of command needs one; raise \
+                 the server's `default_max_consumers` or the account's `max_consumers`"
+            )),
+            _ => AttachFailure::Other(self.failed(error).to_string()),
+        }
     }
 }

@@ -96,7 +96,7 @@ impl EventConsumer {
                 let replaced_from = self.find_replacement(&state, cursor.resume_point(), cursor).await?;
                 let previous = match last {
                     Some(last) => Some(self.progress(&stream, &format!("{prefix}{last}")).await?),
-                    None => None,
+                    None => self.check_namespace().await.map(|()| None)?,
                 };
                 let config = self.successor(&state, previous.as_ref(), selection, replaced_from).await?;
                 self.write(&stream, &self.name, config, "create").await?
@@ -144,12 +144,14 @@ impl EventConsumer {
 
     pub(super) async fn progress(&self, stream: &str, name: &str) -> Result<ConsumerInfo, Error> {
         let verb = format!("CONSUMER.INFO.{stream}.{name}");
-        self.server.requests.api(&verb, &Value::Null).await.map_err(|error| {
+        let info: ConsumerInfo = self.server.requests.api(&verb, &Value::Null).await.map_err(|error| {
             if error.err_code() == api::CONSUMER_NOT_FOUND {
                 return Error::unavailable(format!("the consumer {name} was removed meanwhile"));
             }
             self.failed(&error)
-        })
+        })?;
+        self.check_format("consumer", &info.config)?;
+        Ok(info)
     }
 
     /// Waits a little until what is in hand is settled, and the server knows.

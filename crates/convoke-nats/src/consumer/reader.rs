@@ -114,9 +114,13 @@ impl PositionReader {
         loop {
             // Without `unconstrained`, tokio would end the batch after 128 messages.
             while events.len() < limit
+                && self.failure.is_none()
                 && let Some(message) = unconstrained(self.subscriber.next()).now_or_never()
             {
                 events.extend(self.receive(message)?);
+            }
+            if let Some(failure) = &self.failure {
+                return if events.is_empty() { Err(failure.clone()) } else { Ok(events) };
             }
             if self.link.borrow_and_update().breaks != self.breaks {
                 return Err("the connection broke".into());
@@ -139,7 +143,7 @@ impl PositionReader {
     fn ask_for_more(&mut self) -> Result<(), String> {
         let Some(count) = self.pull.wanted(0, READ_AHEAD) else { return Ok(()) };
         self.heard = Instant::now();
-        let request = pull::request(count, self.event_bytes_max);
+        let request = pull::request(count, self.consumer.server.limits.message_bytes(self.event_bytes_max));
         post_asking(self.consumer.server.link.client(), &self.next, &self.inbox, request)
             .map_err(|error| error.to_string())
     }
@@ -155,6 +159,12 @@ impl PositionReader {
             self.pull.arrived();
             self.delivered += 1;
             self.expect_delivered(delivery.number)?;
+            // It is not unreadable, which a caller may skip. The events before it are still returned.
+            if let Err(newer) = wire::check_format(&message) {
+                self.consumer.server.health.newer_records.report(&newer);
+                self.failure = Some(newer.to_string());
+                return Ok(None);
+            }
             return Ok(Some(self.event(message, &delivery)));
         };
         match status {

@@ -83,6 +83,7 @@ impl EventConsumer {
                 None => (resumption.start, previous.read_until()),
             }
         } else {
+            self.check_namespace().await?;
             if saved.is_some() {
                 // The store may have been restored, and no consumer is left to show how far the node had come.
                 repeats_until = state.state.last_seq;

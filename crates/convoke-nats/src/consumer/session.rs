@@ -37,6 +37,8 @@ use crate::{
 const ROOM_WAIT: Duration = Duration::from_secs(2);
 /// The longest time that the server may take to stop sending when a node leaves.
 const LEAVE_MAX: Duration = Duration::from_secs(5);
+/// Progress is not reported more often than an ack wait this short needs.
+const ACK_WAIT_MIN: Duration = Duration::from_millis(20);
 
 /// Why a session ended.
 pub(super) enum SessionEnd {
@@ -59,6 +61,8 @@ struct ConsumerSession {
     inline: InlinePoll,
     silence: ServerSilence,
     tick: Duration,
+    /// The shorter of the consumer's ack wait and the node's.
+    ack_wait: Duration,
     lookup: position::PendingLookup,
     /// The position that was last recorded at the server, and when.
     noted: (u64, Instant),
@@ -70,6 +74,8 @@ struct ConsumerSession {
     checkpoint_batch: Option<Arc<CheckpointBatch>>,
     /// The places that waiting events had added to the window at the last pull.
     extra: usize,
+    /// True if the session ended at an event of a newer release.
+    met_newer: bool,
 }
 
 impl EventConsumer {
@@ -94,6 +100,9 @@ impl EventConsumer {
                 drop(post(self.server.link.client(), &ack.subject, None, NAK));
             }
         }
+        if session.met_newer {
+            drop(timeout(dispatch::NEWER_PAUSE, self.told_to_end()).await); // either ends the pause
+        }
         end
     }
 
@@ -114,7 +123,7 @@ impl EventConsumer {
         let window = self.consume.window().filter(|_| self.source == StreamSource::Events);
         loop {
             // Not in the branch of the ticks, which a steady flow of events can starve.
-            if progressed.elapsed() >= self.config.ack_wait / 4 {
+            if progressed.elapsed() >= session.ack_wait / 4 {
                 progressed = Instant::now();
                 self.tell_progress(cursor);
             }
@@ -169,7 +178,8 @@ impl EventConsumer {
     }
 
     fn begin(&self, consumer: AttachedConsumer) -> ConsumerSession {
-        let tick = (self.config.ack_wait / 3).min(pull::HEARTBEAT);
+        let ack_wait = consumer.ack_wait.unwrap_or(Duration::MAX).max(ACK_WAIT_MIN).min(self.config.ack_wait);
+        let tick = (ack_wait / 3).min(pull::HEARTBEAT);
         let next = format!("CONSUMER.MSG.NEXT.{}.{}", self.names.stream(self.source), consumer.name);
         ConsumerSession {
             inbox: consumer.inbox.as_str().into(),
@@ -178,11 +188,13 @@ impl EventConsumer {
             inline: InlinePoll::default(),
             silence: ServerSilence::new(tick, Instant::now()),
             tick,
+            ack_wait,
             consumer,
             lookup: Fuse::terminated(),
             noted: (0, Instant::now()),
             lacks: None,
             extra: 0,
+            met_newer: false,
             backlog: VecDeque::new(),
             checkpoint_batch: self
                 .resumes()
@@ -212,7 +224,7 @@ impl EventConsumer {
                 self.config.events.event_bytes_max.max(self.config.jobs.job_bytes_max)
             }
         };
-        let request = pull::request(events, bytes_max);
+        let request = pull::request(events, self.server.limits.message_bytes(bytes_max));
         session.silence.heard(Instant::now());
         // one that is lost is made again when the server's heartbeats stay away
         drop(post_asking(self.server.link.client(), &session.next, &session.inbox, request));

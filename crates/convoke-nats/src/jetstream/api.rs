@@ -38,6 +38,8 @@ pub(crate) const NOT_ENABLED: u32 = 10076;
 pub(crate) const NOT_ENABLED_FOR_ACCOUNT: u32 = 10039;
 pub(crate) const CONSUMER_NOT_FOUND: u32 = 10014;
 pub(crate) const STREAM_NOT_FOUND: u32 = 10059;
+/// A stream of this name was created meanwhile, with other settings.
+pub(crate) const STREAM_EXISTS: u32 = 10058;
 pub(crate) const FILTERS_OVERLAP: u32 = 10100;
 /// The stream has as many consumers as the server or the account allows.
 pub(crate) const CONSUMERS_MAX: u32 = 10026;
@@ -132,6 +134,19 @@ impl RequestInbox {
                 Err(error) => return Err(ApiError::Transport(error)),
             }
         }
+    }
+
+    /// Like [`api`](Self::api), but returns `None` if the NATS user may not ask this. That affects neither startup nor health.
+    pub(crate) async fn api_if_permitted<T: DeserializeOwned>(
+        &self,
+        verb: &str,
+        body: &Value,
+    ) -> Result<Option<T>, ApiError> {
+        self.link()
+            .optional_calls()
+            .run(self.link().api_subject(verb), self.api(verb, body))
+            .await
+            .transpose()
     }
 }
 

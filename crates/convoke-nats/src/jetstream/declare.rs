@@ -1,4 +1,4 @@
-//! Streams are declared by whoever starts first, and never changed.
+//! The declarations of the streams. The first node that needs a stream creates it.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -16,7 +16,8 @@ use crate::{
     connection::request::RequestInbox,
     jetstream::{
         api::{self, ApiError},
-        diff,
+        diff::{Differences, Verdict},
+        format,
     },
 };
 
@@ -238,57 +239,43 @@ pub(crate) fn name(stream: &Value) -> &str {
     stream["name"].as_str().unwrap_or_default()
 }
 
-/// The declared settings that are not compared. Nodes adapt to whatever size the schedule stream has.
-pub(crate) fn ignored(wanted: &Value) -> &'static [&'static str] {
-    if has_schedules(wanted) { &["allow_direct", "max_bytes"] } else { &["allow_direct"] }
-}
-
-/// The result of a declaration.
-pub(crate) struct DeclaredStream {
-    /// True if the stream was not there.
-    pub(crate) made: bool,
-    pub(crate) stream: StreamInfo,
-}
-
-/// Creates the stream if it is missing, and fails if it differs.
-pub(crate) async fn declare(inbox: &RequestInbox, wanted: &Value) -> Result<DeclaredStream, Error> {
-    let declared = find_or_create(inbox, wanted).await?;
-    compare(wanted, &declared.stream)?;
-    Ok(declared)
-}
-
 pub(crate) async fn find(inbox: &RequestInbox, wanted: &Value) -> Result<StreamInfo, ApiError> {
     inbox.api(&format!("STREAM.INFO.{}", name(wanted)), &Value::Null).await
 }
 
-pub(crate) async fn find_or_create(inbox: &RequestInbox, wanted: &Value) -> Result<DeclaredStream, Error> {
-    let (stream, made) = match find(inbox, wanted).await {
-        Err(error) if error.err_code() == api::STREAM_NOT_FOUND => {
-            (inbox.api(&format!("STREAM.CREATE.{}", name(wanted)), wanted).await, true)
-        }
-        found => (found, false),
-    };
-    Ok(DeclaredStream { made, stream: stream.map_err(|error| failed(name(wanted), &error))? })
+/// Returns the stream if it exists. Fails if its format is not for this release.
+pub(crate) async fn look_up(inbox: &RequestInbox, wanted: &Value) -> Result<Option<StreamInfo>, Error> {
+    match find(inbox, wanted).await {
+        Ok(stream) => format::check("stream", &stream.config).map(|()| Some(stream)),
+        Err(error) if error.err_code() == api::STREAM_NOT_FOUND => Ok(None),
+        Err(error) => Err(Error::unavailable(format!("failed to read the stream {}: {error}", name(wanted)))),
+    }
 }
 
-pub(crate) fn compare(wanted: &Value, stream: &StreamInfo) -> Result<(), Error> {
-    let (name, differences) = (name(wanted), diff::differences(wanted, &stream.config, ignored(wanted)));
-    if differences.is_empty() {
-        return Ok(());
-    }
+/// Creates a missing stream. Call [`format::check_namespace`] first, because another format may have renamed it.
+pub(crate) async fn create(inbox: &RequestInbox, wanted: &Value) -> Result<StreamInfo, Error> {
+    let (name, mut config) = (name(wanted), wanted.clone());
+    config["metadata"] = format::metadata();
+    let created = inbox.api(&format!("STREAM.CREATE.{name}"), &config).await;
+    created.map_err(|error| failed(&format!("create the stream {name}"), &error))
+}
+
+/// Fails if the stream differs from its declaration fatally. Otherwise it returns the other differences.
+pub(crate) fn compare(wanted: &Value, stream: &StreamInfo) -> Result<Differences, Error> {
+    let (name, differences) = (name(wanted), Differences::of_stream(wanted, &stream.config));
+    let Some(fatal) = differences.listed(Verdict::Fatal) else { return Ok(differences) };
     Err(Error::refused(format!(
-        "the stream {name} differs from what this node declares: {}. Correct the configuration, or change the stream \
-         with `nats stream edit {name}`; nodes never change it",
-        differences.join("; ")
+        "the stream {name} differs from what this node declares: {fatal}. Correct the configuration, or change the \
+         stream with `nats stream edit {name}`; nodes only raise limits"
     )))
 }
 
-fn failed(name: &str, error: &ApiError) -> Error {
-    let text = format!("failed to create the stream {name}: {error}");
+pub(super) fn failed(action: &str, error: &ApiError) -> Error {
+    let text = format!("failed to {action}: {error}");
     if error.lacks_storage() {
         return Error::limit(format!(
             "{text}: raise the servers' `max_file_store` or the account's limit, or lower `nats.storage_max`; \
-             streams that already exist keep their size until you edit them"
+             streams that already exist do not shrink until you edit them"
         ));
     }
     if error.err_code() == api::STREAMS_MAX {
@@ -303,5 +290,6 @@ fn failed(name: &str, error: &ApiError) -> Error {
         ));
     }
     // several nodes may declare it at once, and a cluster may be choosing a leader
-    if error.is_temporary() { Error::unavailable(text) } else { Error::refused(text) }
+    let passes = error.is_temporary() || error.err_code() == api::STREAM_EXISTS;
+    if passes { Error::unavailable(text) } else { Error::refused(text) }
 }

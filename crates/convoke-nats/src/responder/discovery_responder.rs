@@ -30,6 +30,7 @@ use crate::{
         subjects::{NodeSubjects, StreamSource},
     },
     connection::fire::post,
+    jetstream::format::FORMAT,
     server::ServerAccess,
     wire,
 };
@@ -253,6 +254,6 @@ fn response(verb: &str, names: &NodeSubjects) -> Value {
         "name": names.service,
         "id": names.node,
         "version": env!("CARGO_PKG_VERSION"),
-        "metadata": { "namespace": names.namespace },
+        "metadata": { "namespace": names.namespace, "format": FORMAT.to_string() },
     })
 }

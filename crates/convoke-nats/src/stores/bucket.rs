@@ -31,11 +31,11 @@ use tokio::{
 };
 
 use crate::{
-    base::error::ErrorKind,
+    base::error::Error,
     connection::{ServerConnection, health, incidents::IncidentKind, request::RequestInbox},
     jetstream::{
         api::{self, ApiError},
-        declare,
+        declare, format, raise,
     },
     publisher::is_full,
 };
@@ -67,6 +67,8 @@ pub(super) struct RecordBucket {
     access: Arc<BucketAccess>,
     /// `None`: others declare it.
     wanted: Option<Value>,
+    /// Empty if others declare it.
+    namespace: String,
     stream: String,
     prefix: String,
     /// Like `prefix`, for writes. A leaf node forwards them only through the API of a domain.
@@ -133,9 +135,9 @@ enum AnswerRefusal {
 }
 
 impl RecordBucket {
-    pub(super) fn new(access: &Arc<BucketAccess>, wanted: Value) -> Self {
+    pub(super) fn new(access: &Arc<BucketAccess>, namespace: &str, wanted: Value) -> Self {
         let stream = wanted["name"].as_str().unwrap_or_default().to_owned();
-        Self { wanted: Some(wanted), ..Self::of(Arc::clone(access), stream) }
+        Self { wanted: Some(wanted), namespace: namespace.to_owned(), ..Self::of(Arc::clone(access), stream) }
     }
 
     pub(super) fn declared_elsewhere(access: BucketAccess, bucket: &str) -> Self {
@@ -146,8 +148,8 @@ impl RecordBucket {
         let prefix = format!("$KV.{}.", stream.trim_start_matches("KV_"));
         let write_prefix =
             access.link.domain().map_or_else(|| prefix.clone(), |_| access.link.api_subject(&prefix));
-        let (ready, used, declaring) = Default::default();
-        Self { access, wanted: None, stream, prefix, write_prefix, ready, used, declaring }
+        let (namespace, ready, used, declaring) = Default::default();
+        Self { access, wanted: None, namespace, stream, prefix, write_prefix, ready, used, declaring }
     }
 
     pub(super) fn declaration(&self) -> Option<&Value> {
@@ -348,17 +350,10 @@ impl RecordBucket {
         if self.ready.load(Ordering::Acquire) {
             return Ok(()); // by whom we waited for
         }
-        // Once it is in use, a bucket that an operator has resized must keep working.
-        let found = if self.is_used() {
-            declare::find_or_create(&self.access.inbox, wanted).await
-        } else {
-            declare::declare(&self.access.inbox, wanted).await
-        };
-        let found = found.map_err(|error| {
-            let permanent = error.kind() != ErrorKind::Unavailable;
-            if permanent { StoreError::refused(error) } else { StoreError::unavailable(error) }
+        let made = self.find_or_create(wanted).await.map_err(|error| {
+            if error.is_permanent() { StoreError::refused(error) } else { StoreError::unavailable(error) }
         })?;
-        match (found.made, self.used.swap(true, Ordering::Relaxed)) {
+        match (made, self.used.swap(true, Ordering::Relaxed)) {
             (true, true) => {
                 tracing::error!(
                     stream = self.stream,
@@ -370,6 +365,20 @@ impl RecordBucket {
         }
         self.ready.store(true, Ordering::Release);
         Ok(())
+    }
+
+    /// Returns `true` if it created the bucket.
+    async fn find_or_create(&self, wanted: &Value) -> Result<bool, Error> {
+        let inbox = &*self.access.inbox;
+        // Once it is in use, a bucket that an operator has changed must keep working.
+        if self.is_used() && declare::look_up(inbox, wanted).await?.is_some() {
+            return Ok(false);
+        }
+        format::check_namespace(inbox, &self.namespace).await?;
+        match declare::look_up(inbox, wanted).await? {
+            Some(bucket) => raise::adopt(inbox, &self.namespace, &[(wanted, &bucket)]).await.map(|()| false),
+            None => declare::create(inbox, wanted).await.map(|_| true),
+        }
     }
 
     fn unavailable(&self, answer: &api::ApiErrorBody) -> StoreError {
@@ -429,6 +438,7 @@ mod tests {
         let access = Arc::new(BucketAccess { link, inbox, window: Semaphore::new(1) });
         let bucket = RecordBucket::new(
             &access,
+            "convoke",
             declaration::claims(&StoresConfig::default(), &crate::base::config::Config::default()),
         );
         let put = async || {

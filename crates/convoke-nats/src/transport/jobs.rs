@@ -71,6 +71,7 @@ impl Transport {
             purged: u64,
         }
         let names = self.names()?;
+        self.writable(deadline).await?;
         let verb = format!("STREAM.PURGE.{}", names.stream(StreamSource::Due));
         let body = json!({ "filter": names.schedule(id) });
         let asked = timeout_at(deadline, self.server.requests.api::<Purged>(&verb, &body)).await;

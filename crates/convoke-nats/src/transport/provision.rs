@@ -9,7 +9,11 @@ use serde_json::Value;
 use crate::{
     admin::check::{self, AccountInfo},
     base::{config::Config, error::Error, subjects::NodeSubjects},
-    jetstream::{api, declare},
+    jetstream::{
+        declare::{self, StreamInfo},
+        diff::Differences,
+        format, raise,
+    },
     server::ServerAccess,
 };
 
@@ -24,24 +28,35 @@ pub(super) struct Provision<'a> {
 }
 
 impl Provision<'_> {
-    /// Checks the server and creates what is missing. Fails if a stream differs from its declaration.
+    /// Checks the server, raises limits and creates what is missing. It changes nothing until everything is checked.
     pub(super) async fn at_startup(&self) -> Result<(), Error> {
         let (inbox, config) = (&*self.server.requests, self.config);
         let mut findings = check::of_server(&self.server.link, config);
         findings.extend(check::of_account(self.account, config));
         self.refuse(&mut findings).map_err(Error::refused)?;
-        // Before anything is created: a stream that exists keeps its size, so smaller settings would then be rejected.
         let streams = self.streams();
-        let missing = self.missing(streams.iter().chain(self.buckets)).await;
+        let mut found = self.survey(streams.iter().chain(self.buckets)).await?;
+        self.server.health.hold_writes(false);
+        let missing: Vec<_> = found
+            .iter()
+            .filter(|(_, stream)| stream.is_none())
+            .map(|(wanted, _)| (*wanted).clone())
+            .collect();
         findings.extend(check::of_capacity(inbox, self.account, &missing, config).await);
         self.refuse(&mut findings).map_err(Error::limit)?;
-        for wanted in streams.iter().chain(self.buckets_to_declare(&missing)) {
-            let declared = declare::declare(inbox, wanted).await?;
-            if declared.made {
-                tracing::info!(name = declare::name(wanted), "created the stream");
-            }
-            findings.extend(check::of_stream(wanted, &declared.stream));
-            findings.extend(check::of_consumers(self.account, &declared.stream, config));
+        found.retain(|(wanted, _)| {
+            streams.contains(wanted) || self.buckets_to_declare(&missing).contains(wanted)
+        });
+        let existing: Vec<_> =
+            found.iter().filter_map(|(wanted, stream)| Some((*wanted, stream.as_ref()?))).collect();
+        raise::adopt(inbox, &self.names.namespace, &existing).await?;
+        for (wanted, stream) in found {
+            let stream = match stream {
+                Some(stream) => stream,
+                None => self.create(wanted).await?,
+            };
+            findings.extend(check::of_stream(wanted, &stream));
+            findings.extend(check::of_consumers(self.account, &stream, config));
         }
         Finding::accept(&mut findings, &config.accept);
         for finding in findings.iter().filter(|finding| finding.severity > Severity::Fine) {
@@ -50,28 +65,67 @@ impl Provision<'_> {
         Ok(())
     }
 
-    /// Recreates missing streams. No failure is permanent, because the node is serving and an operator can fix the server.
-    ///
-    /// `logged` holds the differences that are in the log already.
+    async fn create(&self, wanted: &Value) -> Result<StreamInfo, Error> {
+        let stream = declare::create(&self.server.requests, wanted).await?;
+        declare::compare(wanted, &stream)?; // the server may have replaced a setting
+        tracing::info!(name = declare::name(wanted), "created the stream");
+        Ok(stream)
+    }
+
+    /// Recreates missing streams. Only another storage format is a permanent failure, because the node is serving and an
+    /// operator can fix the server.
     pub(super) async fn while_running(&self, logged: &mut BTreeSet<String>) -> Result<(), Error> {
-        let mut differing = BTreeSet::new();
-        for wanted in self.streams() {
-            let found = declare::find_or_create(&self.server.requests, &wanted).await;
-            let found = found.map_err(Error::unavailable)?;
-            if found.made {
-                let name = declare::name(&wanted);
-                tracing::error!(name, "the stream was missing and has been recreated; its messages are lost");
-            }
-            differing.extend(declare::compare(&wanted, &found.stream).err().map(|error| error.to_string()));
+        for wanted in self.review(logged).await? {
+            declare::create(&self.server.requests, &wanted).await.map_err(Error::unavailable)?;
+            let name = declare::name(&wanted);
+            tracing::error!(name, "the stream was missing and has been recreated; its messages are lost");
         }
-        for error in differing.difference(logged) {
-            tracing::warn!(
-                error,
-                "a stream was changed; this node keeps running, but would fail at its next startup"
-            );
+        Ok(())
+    }
+
+    /// Checks the storage format, logs how the streams differ, and returns the declarations of the missing ones.
+    ///
+    /// A running node raises nothing, or it would undo an operator's change. `logged` holds the differences that are in
+    /// the log already.
+    pub(super) async fn review(&self, logged: &mut BTreeSet<String>) -> Result<Vec<Value>, Error> {
+        let (streams, mut missing, mut differing) = (self.streams(), Vec::new(), BTreeSet::new());
+        for (wanted, stream) in self.survey(streams.iter()).await? {
+            let Some(stream) = stream else {
+                missing.push(wanted.clone());
+                continue;
+            };
+            for field in Differences::of_stream(wanted, &stream.config).0 {
+                let (stream, difference) = (declare::name(wanted), field.to_string());
+                let key = format!("{stream} {difference}");
+                if !logged.contains(&key) {
+                    let next_startup = field.verdict;
+                    tracing::warn!(
+                        stream,
+                        difference,
+                        ?next_startup,
+                        "a stream differs from this node's settings"
+                    );
+                }
+                differing.insert(key);
+            }
         }
         *logged = differing;
-        Ok(())
+        Ok(missing)
+    }
+
+    /// Looks up the streams, and stops the node if their format is not for this release.
+    async fn survey<'a>(
+        &self,
+        wanted: impl Iterator<Item = &'a Value>,
+    ) -> Result<Vec<(&'a Value, Option<StreamInfo>)>, Error> {
+        let (inbox, wanted) = (&*self.server.requests, wanted.collect::<Vec<_>>());
+        let stop = |error| self.server.stop_at_format(error);
+        format::check_namespace(inbox, &self.names.namespace).await.map_err(stop)?;
+        let asked: Vec<_> = wanted.iter().map(|wanted| declare::look_up(inbox, wanted)).collect();
+        let found: Vec<_> = join_all(asked).await.into_iter().map(|found| found.map_err(stop)).collect();
+        let found = found.into_iter().collect::<Result<Vec<_>, _>>()?;
+        found.iter().flatten().for_each(|stream| self.server.limits.note(self.names, &stream.config));
+        Ok(wanted.into_iter().zip(found).collect())
     }
 
     fn streams(&self) -> Vec<Value> {
@@ -86,16 +140,6 @@ impl Provision<'_> {
             [.., claims] if !missing.contains(claims) => std::slice::from_ref(claims),
             all => all,
         }
-    }
-
-    async fn missing(&self, wanted: impl Iterator<Item = &Value>) -> Vec<Value> {
-        let asked = wanted.map(|wanted| self.if_missing(wanted)).collect::<Vec<_>>();
-        join_all(asked).await.into_iter().flatten().collect()
-    }
-
-    async fn if_missing(&self, wanted: &Value) -> Option<Value> {
-        let found = declare::find(&self.server.requests, wanted).await;
-        found.is_err_and(|error| error.err_code() == api::STREAM_NOT_FOUND).then(|| wanted.clone())
     }
 
     fn refuse(&self, findings: &mut [Finding]) -> Result<(), String> {

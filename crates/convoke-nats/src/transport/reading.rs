@@ -41,7 +41,7 @@ impl Transport {
 
     pub(super) async fn last_of(&self, names: &[&str], deadline: Instant) -> Result<u64, TransportError> {
         let (events, subjects) = (self.event_index()?, self.event_subjects(names)?);
-        if self.config.copies() > 1 {
+        if self.config.copies() > 1 || self.server.limits.is_replicated() {
             // A leader that is cut off answers lookups too, and they do not show it.
             self.confirmed_range(deadline).await?;
         }

@@ -23,7 +23,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// A node that was ready says in its log what is wrong when it lasts for so long: another server may take the node, and a
 /// cluster that lost one chooses new leaders.
 const PASSES_WITHIN: Duration = Duration::from_secs(3);
-/// The interval at which a node looks whether its id is still its own, beside the times when it hears of another one.
+/// The interval at which a node checks its ID and the streams' format. It also checks when it hears of another node.
 const LOOK: Duration = Duration::from_secs(30);
 /// A server without JetStream is asked so often before it counts as one that has none.
 const NO_API_MAX: u32 = 4;
@@ -93,12 +93,12 @@ impl TransportSupervisor {
             let now = state.borrow_and_update().clone();
             if now.connected {
                 match self.look(&mut seen).await {
-                    Ok(()) => {
+                    Ok(account) => {
                         self.up(&mut seen);
                         tokio::select! {
                             _ = state.changed() => continue,
                             () = self.server.health.recheck_wanted() => {}
-                            error = self.guard(&mut seen) => return self.fail(error.to_string()),
+                            error = self.guard(&mut seen, &account) => return self.fail(error.to_string()),
                         }
                     }
                     Err(error) if error.is_permanent() || seen.is_at_limit(&error) => {
@@ -118,11 +118,10 @@ impl TransportSupervisor {
     }
 
     /// Checks that everything is as it should be.
-    async fn look(&self, seen: &mut SeenServers) -> Result<(), Error> {
+    async fn look(&self, seen: &mut SeenServers) -> Result<AccountInfo, Error> {
         self.check_version()?;
         let account = self.check_jetstream(seen).await?;
-        let Self { server, config, names, buckets, .. } = self;
-        let provision = Provision { server, config, names, account: &account, buckets };
+        let provision = self.provision(&account);
         if seen.declared {
             provision.while_running(&mut seen.changes).await?;
         } else {
@@ -130,7 +129,7 @@ impl TransportSupervisor {
         }
         seen.declared = true;
         match &mut seen.presence {
-            Some(presence) => self.still_ours(presence).await,
+            Some(presence) => self.still_ours(presence).await?,
             None => {
                 let claim = NodePresence::claim(
                     &self.server.link,
@@ -139,13 +138,19 @@ impl TransportSupervisor {
                     &self.instance,
                 );
                 seen.presence = Some(claim.await?);
-                Ok(())
             }
         }
+        Ok(account)
     }
 
-    /// Ends when another node took over the id. While the server does not say, the node goes on.
-    async fn guard(&self, seen: &mut SeenServers) -> Error {
+    fn provision<'a>(&'a self, account: &'a AccountInfo) -> Provision<'a> {
+        let Self { server, config, names, buckets, .. } = self;
+        Provision { server, config, names, account, buckets }
+    }
+
+    /// Ends when another node took over the id, or the storage format has changed. While the server does not say, the
+    /// node goes on.
+    async fn guard(&self, seen: &mut SeenServers, account: &AccountInfo) -> Error {
         loop {
             let Some(presence) = &mut seen.presence else { return std::future::pending().await };
             drop(tokio::time::timeout(shortened(LOOK), presence.challenged()).await);
@@ -154,6 +159,11 @@ impl TransportSupervisor {
                     return error;
                 }
                 tokio::time::sleep(shortened(PAUSE)).await;
+            }
+            match self.provision(account).review(&mut seen.changes).await {
+                Err(error) if error.is_permanent() => return error,
+                Err(error) => tracing::debug!(%error, "failed to check the streams; retrying"),
+                Ok(_missing) => {} // an operator may be restoring one, so it is recreated only when it is needed
             }
         }
     }

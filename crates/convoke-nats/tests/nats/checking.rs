@@ -62,7 +62,7 @@ async fn a_stream_that_differs_is_told_field_by_field() {
     let texts: Vec<_> =
         found.iter().map(|finding| (finding.found.as_str(), finding.expected.as_str())).collect();
     assert_eq!(texts, [("max_age is 604800s", "3600s"), ("max_bytes is 1073741824", "1000")]);
-    assert!(found.iter().all(|finding| finding.is_error() && finding.about == "stream CONVOKE_EVENTS"));
+    assert!(found.iter().all(|finding| !finding.is_error() && finding.about == "stream CONVOKE_EVENTS"));
     assert!(found[0].remedy.contains("nats stream edit CONVOKE_EVENTS"), "{}", found[0]);
 }
 

@@ -28,3 +28,4 @@ mod requests;
 mod server_limits;
 mod slow_acknowledgements;
 mod starting;
+mod upgrades;

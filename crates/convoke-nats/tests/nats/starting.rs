@@ -14,8 +14,7 @@ use tokio::time::Instant;
 use crate::{
     jwt,
     support::{
-        Echo, Recorder, command, config, connect, consume, identity, node, publish, serve, server, soon,
-        try_consume, up,
+        Echo, Recorder, command, config, connect, consume, identity, node, publish, serve, server, soon, up,
     },
 };
 
@@ -160,38 +159,12 @@ async fn up_link(server: &NatsServer) {
 }
 
 #[tokio::test]
-async fn a_stream_that_differs_is_refused_with_what_differs_and_stays_as_it_is() {
-    let Some(server) = server("stream drift").await else { return };
-    drop(node(&server.url(), "n0").await);
-    let other = config(&server.url()).events(|events| events.max_age = Duration::from_secs(3600));
-    let text = refusal(other).await;
-    assert!(
-        text.contains("CONVOKE_EVENTS") && text.contains("max_age is 604800s, 3600s is declared"),
-        "{text}"
-    );
-    let other = config(&server.url()).jobs(|jobs| jobs.waiting_max = 7);
-    let text = refusal(other).await;
-    assert!(text.contains("CONVOKE_JOBS") && text.contains("max_msgs is 1000000, 7 is declared"), "{text}");
-    opens(config(&server.url())).await;
-}
-
-#[tokio::test]
-async fn a_consumer_that_differs_is_refused_and_other_names_are_taken_over() {
+async fn a_group_takes_over_other_names() {
     let Some(server) = server("consumer drift").await else { return };
     let billing = || Subscription::Group("billing".to_owned());
     let one = node(&server.url(), "n1").await;
     consume(&one, billing(), &[PLACED], Recorder::new()).await;
     one.leave(soon(5)).await;
-    let other =
-        Transport::connect_with(config(&server.url()).ack_wait(Duration::from_secs(9))).await.expect("good");
-    other.open(&identity("n2")).await.expect("it opens");
-    let error =
-        try_consume(&other, billing(), &[PLACED], Recorder::new()).await.expect_err("another ack wait");
-    let text = error.to_string();
-    assert!(
-        text.contains("orders__group__billing") && text.contains("ack_wait is 2s, 9s is declared"),
-        "{text}"
-    );
     let newer = node(&server.url(), "n3").await;
     let seen = Recorder::new();
     consume(&newer, billing(), &[PLACED, "orders.shipped.v1"], seen.clone()).await;

@@ -1,14 +1,21 @@
 //! The consumers of a stream, against what nodes of this configuration declare.
 
-use convoke_core::{backend::transport::Subscription, health::Finding};
+use convoke_core::{
+    backend::transport::Subscription,
+    health::{Finding, Severity},
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::{
     base::{config::Config, error::Error},
     connection::request::RequestInbox,
-    consumer::{COMPARED_BY_NODES_ALONE, declaration},
-    jetstream::{api, diff},
+    consumer::declaration,
+    jetstream::{
+        api,
+        diff::{Differences, Verdict},
+        format,
+    },
 };
 
 /// Most pages of consumers that are looked at; the server gives 256 on each.
@@ -66,22 +73,33 @@ pub(super) async fn examine(
 
 fn compare(stream: &str, known: &KnownConsumer, config: &Config) -> Vec<Finding> {
     let KnownConsumer { name, config: actual } = known;
+    if let Err(error) = format::check("consumer", actual) {
+        return vec![super::other_format(&error)];
+    }
     let Some(subscription) = subscription(name) else { return Vec::new() };
     let shown = name.split_once('=').map_or_else(|| name.clone(), |(group, _)| format!("{group}=.."));
     let declared = declaration(&subscription, name, &[], 0, config);
-    diff::fields(&declared, actual, &COMPARED_BY_NODES_ALONE)
-        .into_iter()
+    let fields = Differences::of_consumer(&declared, actual).0.into_iter();
+    fields
         .map(|field| {
-            Finding::error(format!("consumer {shown} of {stream}"), format!("{} is {}", field.name, field.actual))
+            let remedy = match field.verdict {
+                _ if name.contains('=') => {
+                    "correct the configuration, or restart the nodes that read it, which recreates it".to_owned()
+                }
+                Verdict::Raise => "nodes tolerate this, and the next one that starts raises it".to_owned(),
+                Verdict::Tolerated => {
+                    format!("nodes tolerate this; update their settings, or use `nats consumer edit {stream} {name}`")
+                }
+                Verdict::Fatal => format!(
+                    "correct the configuration, or remove it with `nats consumer rm {stream} {name}`, which loses its \
+                     position"
+                ),
+            };
+            let severity = if field.verdict == Verdict::Fatal { Severity::Error } else { Severity::Warning };
+            let about = format!("consumer {shown} of {stream}");
+            Finding::new(severity, about, format!("{} is {}", field.name, field.actual))
                 .expected(field.declared)
-                .remedy(match name.contains('=') {
-                    true => "correct the configuration, or restart the nodes that read it, which recreates \
-                        it".to_owned(),
-                    false => format!(
-                        "correct the configuration, or remove it with `nats consumer rm {stream} {shown}`, which loses \
-                         its position"
-                    ),
-                })
+                .remedy(remedy)
         })
         .collect()
 }

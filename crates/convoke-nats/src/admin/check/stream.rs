@@ -5,7 +5,8 @@ use serde_json::Value;
 
 use crate::jetstream::{
     declare::{StreamInfo, StreamReplica},
-    diff,
+    diff::{Differences, Verdict},
+    format,
 };
 
 /// Behind by more, a copy is told of.
@@ -14,18 +15,33 @@ const LAG_MAX: u64 = 1000;
 /// Compares it with its declaration, a finding for each field that differs, and looks at its copies and its size.
 pub(super) fn examine(declared: &Value, stream: &StreamInfo) -> Vec<Finding> {
     let name = declared["name"].as_str().unwrap_or_default();
-    let mut findings: Vec<_> =
-        diff::fields(declared, &stream.config, crate::jetstream::declare::ignored(declared))
-            .into_iter()
-            .map(|field| {
-                Finding::error(about(name), format!("{} is {}", field.name, field.actual))
-            .expected(field.declared)
-            .remedy(format!(
-                "correct the configuration, or change the stream with `nats stream edit {name}`; nodes never \
-                     change it"
-            ))
-            })
-            .collect();
+    if let Err(error) = format::check("stream", &stream.config) {
+        return vec![super::other_format(&error)];
+    }
+    let edit = format!("`nats stream edit {name}`");
+    let fields = Differences::of_stream(declared, &stream.config).0.into_iter();
+    let mut findings: Vec<_> = fields
+        .map(|field| {
+            let (severity, remedy) = match field.verdict {
+                Verdict::Tolerated => {
+                    (Severity::Warning, format!("nodes tolerate this; update their settings, or use {edit}"))
+                }
+                Verdict::Raise => (
+                    Severity::Warning,
+                    format!(
+                        "a node with these settings raises it, unless its NATS user may not or an older release is \
+                         running; or use {edit}"
+                    ),
+                ),
+                Verdict::Fatal => {
+                    (Severity::Error, format!("correct the configuration, or change the stream with {edit}"))
+                }
+            };
+            Finding::new(severity, about(name), format!("{} is {}", field.name, field.actual))
+                .expected(field.declared)
+                .remedy(remedy)
+        })
+        .collect();
     findings.extend(of_stream(declared, stream));
     if findings.is_empty() {
         let (messages, bytes) = (stream.state.messages, stream.state.bytes);
@@ -99,7 +115,7 @@ fn fill(name: &str, declared: &Value, stream: &StreamInfo) -> Option<Finding> {
         Some(
             Finding::new(Severity::Warning, about(name), found)
                 .expected(format!("below {tenths}0 %"))
-                .remedy(format!("raise its limit in the configuration and on the server; {then}")),
+                .remedy(format!("raise its limit in the configuration; {then}")),
         )
     })
 }
@@ -136,10 +152,15 @@ mod tests {
         let mut config = declared();
         config["max_age"] = 8.into();
         config["max_bytes"] = 900.into();
+        config["discard"] = "old".into();
         let state = json!({"last_seq": 0, "messages": 0, "bytes": 0});
         check(
             &stream(config, state.clone(), Value::Null),
-            &[(Severity::Error, "max_age is 8ns, expected 7ns"), (Severity::Error, "max_bytes is 900")],
+            &[
+                (Severity::Warning, "max_age is 8ns, expected 7ns"),
+                (Severity::Warning, "max_bytes is 900"),
+                (Severity::Error, "discard is"),
+            ],
         );
         check(&stream(declared(), state, Value::Null), &[(Severity::Fine, "as declared")]);
     }

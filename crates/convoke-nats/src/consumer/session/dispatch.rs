@@ -9,13 +9,14 @@ use async_nats::{Message, Subject};
 use bytes::Bytes;
 use convoke_core::{
     BoxFuture,
+    backend::format::NewerFormat,
     backend::transport::{
         Consume, Envelope, InFlightPlace, Incoming, Payload, Position, Settled, StreamNotice, Subscription,
         TransportErrorKind,
     },
     dead_letter::DeadLetter,
 };
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::{ConsumerSession, SessionEnd};
 use crate::{
@@ -38,6 +39,8 @@ use crate::{
 const DEAD_LETTER_MAX: Duration = Duration::from_secs(10);
 /// The time for which a handled replay is remembered when letters are kept for ever.
 const KEEP_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+/// The interval at which a node meets a message of a newer release again.
+pub(super) const NEWER_PAUSE: Duration = Duration::from_secs(2);
 
 impl EventConsumer {
     /// Takes a delivery. Returns an end if the session cannot go on.
@@ -63,7 +66,19 @@ impl EventConsumer {
         {
             return None;
         }
+        let newer = wire::check_format(&message).err();
+        if let Some(newer) = newer.as_ref().filter(|_| self.keeps_order()) {
+            // Its key is unknown, so all later events wait with it. The next attach starts at this one again.
+            self.server.health.newer_records.report(newer);
+            session.met_newer = true;
+            return Some(SessionEnd::Lost(newer.to_string().into()));
+        }
         if cursor.flight.begin(sequence, AckSubject { subject: ack, deliveries, stored }) {
+            if let Some(newer) = newer {
+                let leave = || self.leave_to_newer_node(newer, deliveries);
+                self.hand_over(received, sequence, None, session, cursor, leave);
+                return None;
+            }
             if session.extra > self.spec.in_flight_max {
                 // A payload is a slice of the connection's read buffer, which it would keep alive while it waits.
                 message.payload = Bytes::copy_from_slice(&message.payload);
@@ -71,6 +86,26 @@ impl EventConsumer {
             self.dispatch(message, &delivery, received, session, cursor);
         }
         None
+    }
+
+    /// Returns `true` if only this node reads the consumer, and handles the events of a key in order.
+    fn keeps_order(&self) -> bool {
+        self.source == StreamSource::Events
+            && (self.in_order() || matches!(self.spec.subscription, Subscription::Node | Subscription::View))
+    }
+
+    /// Nacks a message of a newer release, so that a node of that release can take it. Once half of its deliveries are used up,
+    /// this node keeps it until it stops, or the server would give it up.
+    fn leave_to_newer_node(&self, newer: NewerFormat, deliveries: i64) -> BoxFuture<'static, Settled> {
+        let (consumer, keeps) = (self.clone(), deliveries >= i64::from(self.config.deliveries_max / 2));
+        Box::pin(async move {
+            loop {
+                consumer.server.health.newer_records.report(&newer);
+                if timeout(NEWER_PAUSE, consumer.told_to_end()).await.is_ok() || !keeps {
+                    return Settled::HandBack;
+                }
+            }
+        })
     }
 
     /// Returns `true` if this member is to handle an event of its group. Members of two versions know different names.
@@ -117,7 +152,9 @@ impl EventConsumer {
         }
         let position = Position { epoch: session.consumer.epoch, sequence };
         let replay = (self.source == StreamSource::Replays).then(|| {
-            let keep = Some(self.config.dead.max_age).filter(|age| !age.is_zero()).unwrap_or(KEEP_MAX);
+            let keep = Some(self.server.limits.dead_letter_age(&self.config))
+                .filter(|age| !age.is_zero())
+                .unwrap_or(KEEP_MAX);
             let (replay, position) = dead_letter_headers::read_replay(message.headers.as_ref(), keep);
             (replay, position, ReplayDelivery::new(&self.server, &self.names, &message))
         });

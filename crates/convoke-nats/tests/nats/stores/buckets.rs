@@ -109,17 +109,20 @@ async fn a_bucket_that_differs_is_refused_and_left_as_it_is() {
     works(&first, "k1").await;
     first.save("m", "mark".into(), None).await.expect("the store answers");
 
-    let other = StoresConfig::default().claims_bytes_max(1 << 20).inbox_bytes_max(1 << 20);
-    let second = connect(server.url(), other).await;
+    let jetstream = jetstream(&server).await;
+    for name in ["KV_CONVOKE_CLAIMS", "KV_CONVOKE_INBOX"] {
+        let mut config = jetstream.get_stream(name).await.expect("it exists").cached_info().config.clone();
+        config.max_messages = 1000;
+        jetstream.update_stream(config).await.expect("it is updated");
+    }
+    let second = connect(server.url(), StoresConfig::default()).await;
     let claims = second.claim(&key("k2"), claim(LONG)).await.expect_err("it differs");
     let inbox = second.load("m").await.expect_err("it differs");
     for error in [claims, inbox] {
         assert_eq!(error.kind(), StoreErrorKind::Refused);
-        assert!(error.to_string().contains("max_bytes is "), "{error}");
+        assert!(error.to_string().contains("max_msgs is 1000, unset is declared"), "{error}");
     }
     works(&first, "k2").await;
-    let third = connect(server.url(), StoresConfig::default()).await;
-    works(&third, "k3").await;
 }
 
 #[tokio::test]
