@@ -6,8 +6,12 @@ use bytes::Bytes;
 use postcard::ser_flavors::Size;
 use serde::{Serialize, de::DeserializeOwned};
 
+use crate::engine::format;
+
 /// The first byte of each command and answer.
 const VERSION: u8 = 1;
+/// The highest version that any release will use. Bytes that begin with a higher one, such as text, are no command.
+const VERSION_MAX: u8 = 8;
 
 /// A command or an answer, behind the version byte.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Bytes {
@@ -28,7 +32,13 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     whole(rest)
 }
 
-fn whole<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+/// Returns `true` for a command that has a version byte, but is no `T` of this release.
+pub(crate) fn is_newer<T: DeserializeOwned>(bytes: &[u8]) -> bool {
+    matches!(bytes.first(), Some(VERSION..=VERSION_MAX)) && decode::<T>(bytes).is_none()
+}
+
+/// `None` for what is no `T`, or has something behind it.
+pub(crate) fn whole<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Some(value),
         _ => None,
@@ -83,6 +93,7 @@ pub(crate) fn write_version(to: &mut dyn Write, version: u8) -> io::Result<()> {
 pub(crate) fn read_version(from: &mut dyn Read, what: &str, version: u8) -> io::Result<()> {
     let mut found = [0];
     from.read_exact(&mut found)?;
+    format::check_not_newer(what, found[0].into(), version.into())?;
     if found[0] != version {
         return Err(damaged(format!(
             "{what} of version {}, and this program reads version {version}",

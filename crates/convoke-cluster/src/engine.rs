@@ -3,6 +3,7 @@
 mod batch;
 pub(crate) mod bootstrap;
 mod disk;
+pub(crate) mod format;
 pub(crate) mod forwarded;
 mod group_commit;
 pub(crate) mod inbound;

@@ -18,6 +18,18 @@ pub trait StateMachine: Send + Sync + 'static {
     /// A committed command cannot be rejected. If the command is malformed, encode that in the result.
     fn apply(&mut self, at: At, command: &[u8]) -> Bytes;
 
+    /// Returns `true` if a newer release of your program wrote this command, so that this release cannot apply it.
+    ///
+    /// A leader rejects such a command before it is committed. A member that meets a committed one stops, instead of
+    /// diverging from the members that applied it, and continues when you upgrade it. Return `false` for a command
+    /// that is merely malformed. The default always returns `false`.
+    fn is_newer(_command: &[u8]) -> bool
+    where
+        Self: Sized,
+    {
+        false
+    }
+
     /// Advances time without a command. Use it to expire data. Limit the work per call, and leave the rest
     /// for the next call.
     fn tick(&mut self, _at: At) {}

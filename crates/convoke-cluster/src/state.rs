@@ -14,7 +14,7 @@ use erased::ErasedMachine;
 use crate::{
     At, Image, StateMachine, codec,
     engine::types::{AppliedProposal, Proposal, ProposalId, ProposalOp},
-    locks::table::LockTable,
+    locks::table::{LockCommand, LockTable},
     sessions::{ClientSessions, ProposalSeen},
 };
 
@@ -55,6 +55,10 @@ impl ReplicatedState {
 
     pub(crate) fn locks(&self) -> &LockTable {
         &self.locks
+    }
+
+    pub(crate) fn newer_commands(&self) -> NewerCommands {
+        NewerCommands { of_machine: self.machine.is_newer() }
     }
 
     /// As [`At::steady_ms`] of what was applied last.
@@ -129,6 +133,22 @@ impl ReplicatedState {
         self.machine.restore(from)?;
         (self.clock, self.sessions, self.locks) = (clock, sessions, locks);
         Ok(())
+    }
+}
+
+/// The commands that only a newer release can apply. They do not depend on the state, so asking needs no lock.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct NewerCommands {
+    of_machine: fn(&[u8]) -> bool,
+}
+
+impl NewerCommands {
+    pub(crate) fn contains(self, op: &ProposalOp) -> bool {
+        match op {
+            ProposalOp::Tick => false,
+            ProposalOp::Machine(command) => (self.of_machine)(command),
+            ProposalOp::Lock(command) => codec::is_newer::<LockCommand>(command),
+        }
     }
 }
 

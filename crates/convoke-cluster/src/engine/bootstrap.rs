@@ -17,6 +17,7 @@ use uuid::Uuid;
 pub(crate) use put_aside::put_aside_if_removed;
 
 use super::{
+    format::OTHER_RELEASE,
     forwarded::ForwardedHandler,
     inbound::InboundService,
     net::{MemberIdentity, Net},
@@ -190,5 +191,6 @@ async fn is_fresh(log: &mut NodeLog) -> io::Result<bool> {
 }
 
 pub(crate) fn disk_failed(error: io::Error) -> Error {
-    Error::storage(format!("failed to store this node's state: {error}")).because(error)
+    let verb = if error.kind() == OTHER_RELEASE { "read" } else { "store" };
+    Error::storage(format!("failed to {verb} this node's state: {error}")).because(error)
 }

@@ -15,6 +15,7 @@ mod foreign;
 mod frame;
 mod handshake;
 mod identity;
+mod incompatible;
 mod kind;
 mod listener;
 mod peers;
@@ -27,6 +28,7 @@ mod stream;
 mod timing;
 mod tls;
 mod upgrade;
+mod versions;
 mod write_queue;
 
 use std::sync::Arc;

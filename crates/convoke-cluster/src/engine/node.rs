@@ -34,7 +34,11 @@ use super::{
     types::{AppliedProposal, ProposalOp},
 };
 use crate::engine::runtime::watch;
-use crate::{Config, Consistency, Error, Member, NodeId, consistency::ProposeCommands, state::Shared};
+use crate::{
+    Config, Consistency, Error, Member, NodeId,
+    consistency::ProposeCommands,
+    state::{NewerCommands, Shared},
+};
 
 pub(crate) use leader::failed;
 pub(crate) use ticks::Clock;
@@ -62,6 +66,7 @@ pub(crate) struct RaftNode {
     config: Config,
     raft: Raft,
     system: Shared,
+    newer_commands: NewerCommands,
     applied: watch::Receiver<u64>,
     reach: Arc<dyn ReachMembers>,
     clock: Clock,
@@ -95,6 +100,8 @@ impl RaftNode {
             heard,
             application,
         } = parts;
+        let newer_commands =
+            system.read().unwrap_or_else(std::sync::PoisonError::into_inner).newer_commands();
         let origins = RequestIds::new(client, *applied.borrow());
         let proposals = ProposalQueue::start(raft.clone());
         let (gate, leader_changes, changing) = (TenureGate::new(), AtomicU64::new(0), Mutex::new(()));
@@ -104,6 +111,7 @@ impl RaftNode {
             config,
             raft,
             system,
+            newer_commands,
             applied,
             reach,
             clock,

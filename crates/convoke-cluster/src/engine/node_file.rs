@@ -1,17 +1,22 @@
 use std::{
     fs::{self, File},
-    io::{self, Write},
+    io::{self, Read, Write},
     path::{Path, PathBuf},
 };
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::format;
 use crate::NodeId;
 
 /// The name of the file in the folder of a node.
 pub(crate) const FILE: &str = "node";
-const HEAD: &str = "convoke cluster node 2";
+/// The first line is this and the version, in every release.
+const HEAD: &str = "convoke cluster node ";
+const VERSION: u64 = 2;
+/// What `convoke migrate` puts in place of the version while it replaces the folder's files.
+const MIGRATING: &str = "migrating";
 /// Longer than any node file.
 const BYTES_MAX: u64 = 4096;
 
@@ -107,7 +112,8 @@ impl NodeFile {
         let mut file = File::create(&draft)?;
         let place =
             self.place.map(|ClusterPlace { cluster_id, id }| format!("cluster-id {cluster_id}\nid {id}\n"));
-        write!(file, "{HEAD}\ncluster {}\ndisk {}\n{}", self.cluster, self.disk, place.unwrap_or_default())?;
+        let Self { cluster, disk, .. } = self;
+        write!(file, "{HEAD}{VERSION}\ncluster {cluster}\ndisk {disk}\n{}", place.unwrap_or_default())?;
         file.sync_all()?;
         fs::rename(&draft, path)?;
         // The name is on the disk only when its folder is.
@@ -116,21 +122,36 @@ impl NodeFile {
 }
 
 fn read(path: &Path) -> io::Result<String> {
-    if fs::metadata(path)?.len() > BYTES_MAX {
-        return Err(unreadable(path));
+    let mut bytes = Vec::new();
+    File::open(path)?.take(BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    // First the version: a newer file may have any length and encoding.
+    check_version(path, &String::from_utf8_lossy(&bytes))?;
+    String::from_utf8(bytes)
+        .ok()
+        .filter(|text| text.len() as u64 <= BYTES_MAX)
+        .ok_or_else(|| unreadable(path))
+}
+
+fn check_version(path: &Path, text: &str) -> io::Result<()> {
+    let folder = path.parent().unwrap_or(path);
+    match text.lines().next().and_then(|line| line.strip_prefix(HEAD)) {
+        Some("1") => Err(format::needs_migration(folder)),
+        Some(MIGRATING) => Err(format::migration_unfinished(folder)),
+        version => match version.and_then(|version| version.parse().ok()) {
+            Some(found) => format::check_not_newer(path.display(), found, VERSION),
+            None => Ok(()),
+        },
     }
-    fs::read_to_string(path)
 }
 
 fn unreadable(path: &Path) -> io::Error {
-    let text =
-        format!("{} is not a valid cluster node file, or was written by another version", path.display());
+    let text = format!("{} is not a valid cluster node file", path.display());
     io::Error::new(io::ErrorKind::InvalidData, text)
 }
 
 fn parse(text: &str) -> Option<NodeFile> {
     let mut lines = text.lines();
-    if lines.next() != Some(HEAD) {
+    if lines.next()?.strip_prefix(HEAD)?.parse() != Ok(VERSION) {
         return None;
     }
     let cluster = lines.next()?.strip_prefix("cluster ")?.to_owned();
@@ -167,7 +188,7 @@ mod tests {
         NodeFile::open(folder.path(), "orders", Uuid::now_v7()).expect("it is empty");
         let error = NodeFile::open(folder.path(), "stock", Uuid::now_v7()).expect_err("it is not ours");
         assert!(error.to_string().contains("\"orders\""), "{error}");
-        for text in ["", "convoke cluster node 1\n", "convoke cluster node 2\ncluster orders\n"] {
+        for text in ["", "convoke cluster node two\n", "convoke cluster node 2\ncluster orders\n"] {
             fs::write(folder.path().join(FILE), text).expect("it can be written");
             let error = NodeFile::open(folder.path(), "orders", Uuid::now_v7()).expect_err("it is damaged");
             assert_eq!(error.kind(), io::ErrorKind::InvalidData, "{text:?}");

@@ -21,6 +21,7 @@ use uuid::Uuid;
 use self::install::DRAFT;
 use super::{
     bootstrap::disk_failed,
+    format::OTHER_RELEASE,
     log::RaftLog,
     node_file::NodeFile,
     snapshot::{Meta, SnapshotFolder, create_folder},
@@ -30,7 +31,8 @@ use crate::{Config, Error, Member, NodeId};
 
 pub(crate) use install::lost_cluster;
 
-/// Before a node opens its folder: fills it from the survivors, when the configuration asks for that.
+/// Before a node opens its folder: checks that this release reads it, and fills it from the survivors, when the
+/// configuration asks for that.
 ///
 /// # Errors
 /// Survivors that cannot be used, and what the disk says. No state is lost by either.
@@ -44,6 +46,7 @@ pub(crate) async fn recover(config: &Config) -> Result<(), Error> {
 }
 
 async fn recover_into(path: PathBuf, config: Config) -> Result<(), Error> {
+    check_format(&path).map_err(disk_failed)?;
     if install::resume(&path).map_err(disk_failed)? {
         return Ok(());
     }
@@ -63,6 +66,14 @@ async fn recover_into(path: PathBuf, config: Config) -> Result<(), Error> {
     let founder = config.node_id.and_then(|id| Some((id, config.founders.get(&id)?.clone())));
     let Some((id, member)) = founder else { return Ok(()) };
     RecoveredNode { path, id, member, cluster: config.cluster }.from(&survivors).await
+}
+
+/// Rejects the folder of another release before anything in it changes. Other errors are reported when it is opened.
+fn check_format(folder: &Path) -> io::Result<()> {
+    match NodeFile::read(folder) {
+        Err(error) if error.kind() == OTHER_RELEASE => Err(error),
+        _ => install::check_lost_cluster(folder),
+    }
 }
 
 /// The node that the new cluster begins with.
@@ -167,7 +178,9 @@ impl RecoveredNode {
 
 impl SurvivorState {
     async fn open(folder: &Path) -> Result<Self, Error> {
-        let file = NodeFile::read(folder).map_err(|error| unusable(folder, &error))?;
+        let file = check_format(folder)
+            .and_then(|()| NodeFile::read(folder))
+            .map_err(|error| unusable(folder, &error))?;
         let cluster_id = file.place.map(|place| place.cluster_id).or_else(|| lost_cluster(folder));
         Self::open_all(folder, cluster_id).await.map_err(|error| unusable(folder, &error))
     }

@@ -58,6 +58,15 @@ impl SnapshotFile {
         restore(&mut blocks)?;
         blocks.finish()
     }
+
+    /// Like [`read`](Self::read), for a `restore` that decodes the state. An unknown form is not reported as damage.
+    pub(crate) fn decode(self, restore: impl FnOnce(&mut dyn Read) -> io::Result<()>) -> io::Result<()> {
+        let (_, mut blocks) = self.source.blocks()?;
+        match restore(&mut blocks) {
+            Ok(()) => blocks.finish(),
+            Err(error) => Err(blocks.explain(error)),
+        }
+    }
 }
 
 impl SnapshotSource {

@@ -19,6 +19,7 @@ use self::builder::SnapshotWriter;
 use crate::engine::runtime::watch;
 use crate::{
     engine::{
+        format,
         snapshot::{Meta, SnapshotFile, SnapshotFolder},
         types::{AppliedProposal, Types},
     },
@@ -85,9 +86,9 @@ fn restore(system: &Shared, snapshot: SnapshotFile) -> io::Result<()> {
     let aside = system.read().unwrap_or_else(PoisonError::into_inner).aside();
     let Some(mut restored) = aside else {
         let mut system = system.write().unwrap_or_else(PoisonError::into_inner);
-        return snapshot.read(|state| system.restore(state));
+        return snapshot.decode(|state| system.restore(state));
     };
-    snapshot.read(|state| restored.restore(state))?;
+    snapshot.decode(|state| restored.restore(state))?;
     let before = mem::replace(&mut *system.write().unwrap_or_else(PoisonError::into_inner), restored);
     // A large state takes a while to go, which nobody has to wait for.
     drop(before);
@@ -105,6 +106,13 @@ fn apply_one(
         EntryPayload::Blank => {}
         EntryPayload::Membership(membership) => {
             position.membership = StoredMembershipOf::<Types>::new(Some(id), membership);
+        }
+        // Members that know the command apply it. Going on without it would make this copy differ from theirs.
+        EntryPayload::Normal(proposal) if system.newer_commands().contains(&proposal.op) => {
+            return Err(format::newer(
+                format_args!("log entry {index}"),
+                "this program does not know its command",
+            ));
         }
         EntryPayload::Normal(proposal) => {
             // A half-applied command must not be seen, and the next start would meet it again: the node stops, and

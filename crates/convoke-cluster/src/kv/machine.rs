@@ -151,6 +151,10 @@ impl StateMachine for Machine {
         codec::encode(&answer)
     }
 
+    fn is_newer(command: &[u8]) -> bool {
+        codec::is_newer::<KvCommand>(command)
+    }
+
     fn tick(&mut self, at: At) {
         self.index = at.index;
         for _ in 0..EXPIRED_PER_ENTRY {

@@ -11,6 +11,8 @@ use crate::{At, Image, StateMachine};
 /// again for each application.
 pub(super) trait ErasedMachine: Any + Send + Sync {
     fn apply(&mut self, at: At, command: &[u8]) -> Bytes;
+    /// As [`StateMachine::is_newer`].
+    fn is_newer(&self) -> fn(&[u8]) -> bool;
     fn tick(&mut self, at: At);
     fn next_expiry_ms(&self) -> Option<u64>;
     fn image(&self) -> Box<dyn Image>;
@@ -22,6 +24,10 @@ pub(super) trait ErasedMachine: Any + Send + Sync {
 impl<M: StateMachine> ErasedMachine for M {
     fn apply(&mut self, at: At, command: &[u8]) -> Bytes {
         StateMachine::apply(self, at, command)
+    }
+
+    fn is_newer(&self) -> fn(&[u8]) -> bool {
+        <M as StateMachine>::is_newer
     }
 
     fn tick(&mut self, at: At) {

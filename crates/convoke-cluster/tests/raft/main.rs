@@ -5,6 +5,7 @@ mod support;
 mod book;
 mod config;
 mod failing;
+mod formats;
 mod forming;
 mod founding;
 mod joining;

@@ -5,6 +5,7 @@ use super::{
     record::{self, FramedRecord, LogRecord, RecordPlace, SegmentHead, UnreadableRecord},
     segment::{self, OpenSegment, SegmentReader},
 };
+use crate::engine::format;
 
 /// The log of an earlier run.
 #[derive(Debug)]
@@ -81,7 +82,8 @@ impl LogReplay {
                     at.offset += bytes as u64;
                     rest = &rest[bytes..];
                 }
-                Err(UnreadableRecord::Unknown(what)) => return Err(damaged(&reader.path, at.offset, &what)),
+                Err(UnreadableRecord::Older) => return Err(format::file_needs_migration(&reader.path)),
+                Err(UnreadableRecord::Newer(detail)) => return Err(newer(&reader.path, at.offset, &detail)),
                 Err(UnreadableRecord::Nothing | UnreadableRecord::Broken) if at.offset == 0 => {
                     return Err(damaged(&reader.path, 0, "its first record is incomplete"));
                 }
@@ -167,11 +169,21 @@ fn refuse_damage_within(reader: &SegmentReader, bytes: &[u8], end: u64) -> io::R
     let to = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0);
     for offset in from..to {
         let at = RecordPlace { segment: reader.number, offset: offset as u64 };
-        if record::intact(&bytes[offset..], at).is_ok_and(|(settled, _)| settled > end) {
-            return Err(damaged(&reader.path, end, "a record in the middle is incomplete"));
+        match record::read(&bytes[offset..], at) {
+            Ok(framed) if framed.settled > end => {
+                return Err(damaged(&reader.path, end, "a record in the middle is incomplete"));
+            }
+            // Only the release that wrote it can tell whether the log may end before it.
+            Err(UnreadableRecord::Newer(detail)) => return Err(newer(&reader.path, at.offset, &detail)),
+            Err(UnreadableRecord::Older) => return Err(format::file_needs_migration(&reader.path)),
+            Ok(_) | Err(UnreadableRecord::Nothing | UnreadableRecord::Broken) => {}
         }
     }
     Ok(())
+}
+
+fn newer(path: &Path, offset: u64, detail: &str) -> io::Error {
+    format::newer(format_args!("the log record at byte {offset} of {}", path.display()), detail)
 }
 
 pub(super) fn damaged(path: &Path, offset: u64, what: &str) -> io::Error {

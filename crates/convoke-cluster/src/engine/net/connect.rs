@@ -196,16 +196,23 @@ impl PeerConnectionInner {
             timeout(timing.handshake, handshake::call(&mut frames, &mut write, us, *id, *purpose)).await;
         let greeted =
             greeted.map_err(|_| (format!("{at} did not respond within {:?}", timing.handshake), false))?;
-        greeted.map_err(|error| {
-            if let HandshakeError::Foreign(cluster_id) = error {
-                us.meets(ForeignMember::met(cluster_id, *id, at));
+        let version = greeted.map_err(|error| {
+            match error {
+                HandshakeError::Foreign(cluster_id) => us.meets(ForeignMember::met(cluster_id, *id, at)),
+                HandshakeError::Incompatible(theirs) => us.disagrees_with(*id, at, theirs),
+                _ => {}
             }
             let refused = matches!(
                 error,
-                HandshakeError::Refused(_) | HandshakeError::Unproven | HandshakeError::Foreign(_)
+                HandshakeError::Refused(_)
+                    | HandshakeError::Unproven
+                    | HandshakeError::Foreign(_)
+                    | HandshakeError::Incompatible(_)
             );
             (format!("handshake with {at} failed: {error}"), refused)
         })?;
+        us.incompatible.agreed_with(*id, at);
+        tracing::debug!(peer = ?id, ?purpose, version, "connected to a member");
         Ok(MemberLink::start(*purpose, *timing, frames, write))
     }
 

@@ -9,6 +9,8 @@
 //!
 //! The caller proves first: whoever scans ports learns nothing that a secret could be tried against. Then each side
 //! decides, by the same rule, whether the clusters of both let them talk.
+//!
+//! Each nonce carries its side's [`ProtocolVersions`], which decide the version of everything after the handshake.
 
 mod accept;
 mod call;
@@ -24,6 +26,7 @@ use uuid::Uuid;
 use super::channel::ConnectionPurpose;
 use super::frame;
 use super::kind::FrameKind;
+use super::versions::ProtocolVersions;
 use crate::NodeId;
 
 pub(crate) use accept::accept;
@@ -32,7 +35,8 @@ pub(crate) use refusal::{HandshakeError, HandshakeRefusal};
 
 /// The first bytes of every connection.
 pub(crate) const MAGIC: &[u8; 8] = b"cvk-raft";
-/// The version of everything that is said. Stands outside all frames, where every version finds it.
+/// The version of the handshake. Stands outside all frames, where every version finds it. Raising it would end rolling
+/// upgrades, so raise [`ProtocolVersions::OURS`] instead.
 pub(crate) const PROTOCOL: u16 = 3;
 /// The magic and the version.
 const PREAMBLE_BYTES: usize = MAGIC.len() + 2;
@@ -102,10 +106,11 @@ fn may_talk(
     }
 }
 
-fn nonce() -> io::Result<[u8; 32]> {
+fn nonce(versions: ProtocolVersions) -> io::Result<[u8; 32]> {
     let mut nonce = [0; 32];
     let filled = SystemRandom::new().fill(&mut nonce);
     filled.map_err(|_| io::Error::other("failed to get random numbers from the operating system"))?;
+    versions.write_into(&mut nonce);
     Ok(nonce)
 }
 

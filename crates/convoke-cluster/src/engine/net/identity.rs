@@ -7,6 +7,8 @@ use ring::hmac;
 use uuid::Uuid;
 
 use super::foreign::ForeignMember;
+use super::incompatible::{Incompatibility, IncompatiblePeers};
+use super::versions::ProtocolVersions;
 use crate::engine::node_file::ClusterPlace;
 use crate::engine::runtime::watch;
 use crate::{NodeId, Secret};
@@ -26,6 +28,8 @@ pub(crate) struct MemberIdentity {
     /// The last such member that called this node as a member of its own cluster.
     claimant: watch::Sender<Option<ForeignMember>>,
     key: Option<hmac::Key>,
+    pub(super) versions: ProtocolVersions,
+    pub(super) incompatible: Arc<IncompatiblePeers>,
 }
 
 impl MemberIdentity {
@@ -37,7 +41,8 @@ impl MemberIdentity {
 
     /// The same node, without its place.
     pub(super) fn anonymous(&self) -> Self {
-        Self::with_key(Arc::clone(&self.cluster), Arc::clone(&self.address), self.key.clone())
+        let node = Self::with_key(Arc::clone(&self.cluster), Arc::clone(&self.address), self.key.clone());
+        Self { versions: self.versions, incompatible: Arc::clone(&self.incompatible), ..node }
     }
 
     fn with_key(cluster: Arc<str>, address: Arc<str>, key: Option<hmac::Key>) -> Self {
@@ -49,6 +54,8 @@ impl MemberIdentity {
             foreign: watch::Sender::new(None),
             claimant: watch::Sender::new(None),
             key,
+            versions: ProtocolVersions::OURS,
+            incompatible: Arc::default(),
         }
     }
 
@@ -89,7 +96,7 @@ impl MemberIdentity {
     pub(super) fn meets(&self, member: ForeignMember) {
         let news = self.foreign().is_none_or(|known| known.cluster_id != member.cluster_id);
         self.foreign.send_replace(Some(member));
-        if let Some(advice) = self.advice().filter(|_| news) {
+        if let Some(advice) = self.foreign_advice().filter(|_| news) {
             tracing::error!(advice, "there is another cluster of the same name");
         }
     }
@@ -110,8 +117,20 @@ impl MemberIdentity {
         (met.is_recent() && self.is_foreign(Some(met.cluster_id))).then_some(met)
     }
 
-    /// The advice for a person while there is another cluster of this name.
+    /// Notes that this peer has no version of the protocol in common with this node.
+    pub(super) fn disagrees_with(&self, id: Option<NodeId>, address: &str, theirs: ProtocolVersions) {
+        self.incompatible.insert(id, address, Incompatibility::Versions { ours: self.versions, theirs });
+    }
+
+    /// The advice for a person while there are peers that this node must not talk to.
     pub(crate) fn advice(&self) -> Option<String> {
+        let mut advice = self.incompatible.advice();
+        advice.extend(self.foreign_advice());
+        (!advice.is_empty()).then(|| advice.join("; "))
+    }
+
+    /// The advice for a person while there is another cluster of this name.
+    fn foreign_advice(&self) -> Option<String> {
         let (ours, other) = (self.cluster_id()?, self.foreign()?);
         Some(format!(
             "{other} belongs to another cluster named {:?}, {}, and this node belongs to {ours}, so they \

@@ -17,9 +17,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::channel::ConnectionPurpose;
 use super::connection_limit::ConnectionLimit;
-use super::frame::{self, FrameReader, WireFrame};
+use super::frame::{self, FrameError, FrameReader, WireFrame};
 use super::handshake::{self, HandshakeError, HelloFrame};
 use super::identity::MemberIdentity;
+use super::incompatible::Incompatibility;
 use super::kind::FrameKind;
 use super::peers::PeerConnections;
 use super::service::MemberService;
@@ -63,13 +64,22 @@ impl MemberServer {
                 // They call again and again. Of another cluster, the identity has spoken.
                 tracing::debug!(from = whence, reason = %error, "dropped a connection from outside this cluster");
             }
+            // The identity has logged it.
+            Err(ConnectionEnd::Handshake(HandshakeError::Incompatible(_))) => {}
             Err(ConnectionEnd::Handshake(error)) => {
                 if let Some(refused) = self.refused.count() {
                     tracing::warn!(from = whence, reason = %error, refused, "rejected a connection");
                 }
             }
             Err(ConnectionEnd::Connection(hello, error)) => {
-                let HelloFrame { from, purpose, .. } = hello;
+                let HelloFrame { from, purpose, address, .. } = hello;
+                if is_unknown_message(&error) {
+                    self.peers.caller().us.incompatible.insert(
+                        from,
+                        &address,
+                        Incompatibility::UnknownMessage,
+                    );
+                }
                 tracing::debug!(from = whence, peer = ?from, ?purpose, %error, "a member's connection ended");
             }
         }
@@ -80,7 +90,7 @@ impl MemberServer {
         let (read, mut write) = tokio::io::split(wire);
         let mut frames = FrameReader::new(read);
         let accepted = handshake::accept(&mut frames, &mut write, &caller.us, self.seats.are_taken());
-        let hello = timeout(caller.timing.handshake, accepted)
+        let (hello, version) = timeout(caller.timing.handshake, accepted)
             .await
             .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "handshake timed out").into()))
             .map_err(ConnectionEnd::Handshake)?;
@@ -91,7 +101,7 @@ impl MemberServer {
             }
             self.peers.heard(id);
         }
-        tracing::debug!(peer = ?hello.from, purpose = ?hello.purpose, "a member connected");
+        tracing::debug!(peer = ?hello.from, purpose = ?hello.purpose, version, "a member connected");
         let (queue, queued) = write_queue::outbox();
         let conversation = MemberConversation {
             frames,
@@ -122,6 +132,11 @@ impl std::fmt::Debug for MemberServer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("MemberServer").field("seats", &self.seats).finish_non_exhaustive()
     }
+}
+
+fn is_unknown_message(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    matches!(cause, Some(FrameError::Version(_) | FrameError::UnknownKind(_) | FrameError::Body { .. }))
 }
 
 enum ConnectionEnd {

@@ -7,3 +7,4 @@ mod parcels;
 mod rafts;
 mod seating;
 mod talk;
+mod versions;

@@ -39,6 +39,11 @@ impl RaftNode {
         if let Err(error) = self.fits(&op) {
             return failed(&error);
         }
+        // Once committed, it would stop this node and every other member of its release.
+        if self.newer_commands.contains(&op) {
+            let text = "the leader does not know this command, which a newer release wrote; upgrade all members first";
+            return failed(&Error::refused(text));
+        }
         let proposal = Proposal { time_ms: (self.clock)(), origin, op };
         match timeout_at(deadline, self.proposals.propose(proposal)).await {
             Ok(Ok(applied)) => MemberResponse::Applied(applied),

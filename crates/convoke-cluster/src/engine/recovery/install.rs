@@ -13,6 +13,7 @@ use uuid::Uuid;
 
 use crate::engine::{
     bootstrap::superseded,
+    format,
     log::wait_until_unlocked,
     node_file::{self, NodeFile},
     snapshot::{create_folder, sync_folder},
@@ -24,7 +25,8 @@ pub(super) const DRAFT: &str = "recovering";
 const COMPLETE: &str = "recovered";
 /// The file with the ID of the cluster that this state was recovered from.
 const LOST_CLUSTER: &str = "recovered-from";
-const LOST_CLUSTER_HEAD: &str = "convoke recovered from 1\n";
+const LOST_CLUSTER_HEAD: &str = "convoke recovered from ";
+const LOST_CLUSTER_VERSION: u64 = 1;
 const LOG: &str = "log";
 /// What a state consists of. The node file is last: while it is in a folder, that folder's move is unfinished.
 const PARTS: [&str; 5] = [LOG, "snapshots", LOST_CLUSTER, superseded::FILE, node_file::FILE];
@@ -79,14 +81,27 @@ fn move_state(from: &Path, to: &Path) -> io::Result<()> {
 
 pub(super) fn write_lost_cluster(folder: &Path, lost: Uuid) -> io::Result<()> {
     let mut file = File::create(folder.join(LOST_CLUSTER))?;
-    writeln!(file, "{LOST_CLUSTER_HEAD}{lost}")?;
+    writeln!(file, "{LOST_CLUSTER_HEAD}{LOST_CLUSTER_VERSION}\n{lost}")?;
     file.sync_all()
 }
 
 /// The cluster that the state in this folder was recovered from.
 pub(crate) fn lost_cluster(folder: &Path) -> Option<Uuid> {
-    let text = fs::read_to_string(folder.join(LOST_CLUSTER)).ok()?;
-    text.strip_prefix(LOST_CLUSTER_HEAD)?.trim_end().parse().ok()
+    read_lost_cluster(folder)?.1.trim_end().parse().ok()
+}
+
+/// Rejects the record of a recovery that a newer release wrote.
+pub(super) fn check_lost_cluster(folder: &Path) -> io::Result<()> {
+    let Some((version, _)) = read_lost_cluster(folder) else { return Ok(()) };
+    format::check_not_newer(folder.join(LOST_CLUSTER).display(), version, LOST_CLUSTER_VERSION)
+}
+
+/// The version of the file, and the text after it.
+fn read_lost_cluster(folder: &Path) -> Option<(u64, String)> {
+    let bytes = fs::read(folder.join(LOST_CLUSTER)).ok()?;
+    let text = String::from_utf8_lossy(&bytes);
+    let (version, rest) = text.strip_prefix(LOST_CLUSTER_HEAD)?.split_once('\n')?;
+    Some((version.parse().ok()?, rest.to_owned()))
 }
 
 #[cfg(test)]

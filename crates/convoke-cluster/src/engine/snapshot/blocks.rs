@@ -3,6 +3,7 @@ use std::io::{self, Read, Write};
 use crc32fast::Hasher;
 
 use super::Meta;
+use crate::{codec, engine::format};
 
 /// Bytes of the state in one block.
 pub(super) const BLOCK_BYTES: usize = 64 * 1024;
@@ -77,6 +78,8 @@ pub(super) struct BlockReader<R: Read> {
     number: u32,
     offset: u64,
     ended: bool,
+    /// A block could not be read, so the position in `from` is unknown.
+    failed: bool,
 }
 
 impl<R: Read> BlockReader<R> {
@@ -86,19 +89,42 @@ impl<R: Read> BlockReader<R> {
         if magic[..7] != MAGIC[..7] {
             return Err(damaged(0, "the snapshot header is missing"));
         }
-        if magic[7] != MAGIC[7] {
-            return Err(damaged(
-                7,
-                &format!("its format is version {}, but this program reads version {}", magic[7], MAGIC[7]),
-            ));
+        format::check_not_newer("the snapshot", magic[7].into(), MAGIC[7].into())?;
+        match magic[7] {
+            0 => return Err(damaged(7, "the version is missing")),
+            1 => {
+                let text = "the snapshot is in storage format 1; run `convoke migrate --raft` on this node's directory";
+                return Err(io::Error::new(format::OTHER_RELEASE, text));
+            }
+            _ => {}
         }
         let offset = MAGIC.len() as u64;
-        let mut reader = Self { from, block: Vec::new(), at: 0, number: 0, offset, ended: false };
+        let mut reader =
+            Self { from, block: Vec::new(), at: 0, number: 0, offset, ended: false, failed: false };
         reader.next_block()?;
-        let meta =
-            postcard::from_bytes(&reader.block).map_err(|error| damaged(offset, &error.to_string()))?;
+        let meta = codec::whole(&reader.block).ok_or_else(|| {
+            format::newer(
+                "the snapshot",
+                "its header is intact, but has a field that this program does not know",
+            )
+        })?;
         reader.at = reader.block.len();
         Ok((meta, reader))
+    }
+
+    /// Explains why the state could not be restored from these blocks. If all of them are intact, the state is as it was
+    /// written, in a form that this program does not know.
+    pub(super) fn explain(self, error: io::Error) -> io::Error {
+        if self.failed || !matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) {
+            return error;
+        }
+        self.finish().err().unwrap_or_else(|| {
+            let text = format!(
+                "the snapshot is intact, but this program cannot read the state in it ({error}): a newer release wrote \
+                 it, or another state machine did. Keep this node's directory as it is, and run the program that wrote it"
+            );
+            io::Error::new(format::OTHER_RELEASE, text)
+        })
     }
 
     /// Looks that the end is there, and nothing behind it.
@@ -144,7 +170,7 @@ const META_BYTES_MAX: usize = 4 * 1024 * 1024;
 impl<R: Read> Read for BlockReader<R> {
     fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
         while self.at == self.block.len() && !self.ended {
-            self.next_block()?;
+            self.next_block().inspect_err(|_| self.failed = true)?;
         }
         let given = to.len().min(self.block.len() - self.at);
         to[..given].copy_from_slice(&self.block[self.at..self.at + given]);

@@ -16,7 +16,7 @@ use super::{
     blocks::{BlockReader, BlockWriter},
     draft::SnapshotDraft,
 };
-use crate::engine::disk::unwritable;
+use crate::engine::{disk::unwritable, format::OTHER_RELEASE};
 
 const KEPT: &str = "snapshot";
 const DRAFT: &str = "snapshot-draft";
@@ -223,7 +223,9 @@ impl SnapshotFolder {
     /// Says where, when a snapshot could not be read.
     pub(crate) fn explain(&self, error: io::Error) -> io::Error {
         match &self.inner.folder {
-            Some(folder) if error.kind() == io::ErrorKind::InvalidData => at(folder, &error),
+            Some(folder) if matches!(error.kind(), io::ErrorKind::InvalidData | OTHER_RELEASE) => {
+                at(folder, &error)
+            }
             _ => error,
         }
     }
@@ -322,6 +324,9 @@ pub(crate) fn sync_folder(folder: &Path) -> io::Result<()> {
 }
 
 fn at(path: &Path, error: &io::Error) -> io::Error {
-    let advice = "stop the node, move its data away and let it join again as a new member";
-    io::Error::new(error.kind(), format!("{}: {error}; {advice}", path.display()))
+    let advice = match error.kind() {
+        OTHER_RELEASE => "",
+        _ => "; stop the node, move its data away and let it join again as a new member",
+    };
+    io::Error::new(error.kind(), format!("{}: {error}{advice}", path.display()))
 }

@@ -11,15 +11,16 @@ use crate::engine::net::foreign::ForeignMember;
 use crate::engine::net::frame::{FrameReader, WireFrame};
 use crate::engine::net::identity::MemberIdentity;
 use crate::engine::net::kind::FrameKind;
+use crate::engine::net::versions::ProtocolVersions;
 
-/// The listener's half: who calls, about what. The time is bounded by whoever calls. `full` refuses everybody who is
+/// The listener's half: who calls, about what, and in which version. The time is bounded by whoever calls. `full` refuses everybody who is
 /// a member, and says so.
 pub(crate) async fn accept<R, W>(
     from: &mut FrameReader<R>,
     to: &mut W,
     us: &MemberIdentity,
     full: bool,
-) -> Result<HelloFrame, HandshakeError>
+) -> Result<(HelloFrame, u16), HandshakeError>
 where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
@@ -30,10 +31,13 @@ where
     check(&hello, us).or_refuse(to).await?;
     let ours = us.cluster_id();
     let challenge =
-        send(to, FrameKind::Challenge, &ChallengeFrame { cluster_id: ours, nonce: nonce()? }).await?;
+        send(to, FrameKind::Challenge, &ChallengeFrame { cluster_id: ours, nonce: nonce(us.versions)? })
+            .await?;
     let proof: SignedFrame = next(from, FrameKind::Proof).await?.read()?;
     let proven = us.verifies(&words(HandshakeSide::Caller, &said.body, &challenge), proof.signature.as_ref());
     if proven { Ok(()) } else { Err(HandshakeRefusal::Secret) }.or_refuse(to).await?;
+    // After the proof, so that a stranger cannot affect this node's health.
+    let version = agree(&hello, us, to).await?;
     let theirs = hello.cluster_id;
     if let Some(theirs) = theirs.filter(|theirs| ours != Some(*theirs)) {
         let member = ForeignMember::met(theirs, hello.from, &hello.address);
@@ -50,7 +54,22 @@ where
     if full { Err(HandshakeRefusal::Full) } else { Ok(()) }.or_refuse(to).await?;
     let signature = us.sign(&words(HandshakeSide::Listener, &said.body, &challenge));
     send(to, FrameKind::Welcome, &SignedFrame { signature }).await?;
-    talk.map(|()| hello)
+    talk.map(|()| (hello, version))
+}
+
+async fn agree<W: AsyncWrite + Unpin>(
+    hello: &HelloFrame,
+    us: &MemberIdentity,
+    to: &mut W,
+) -> Result<u16, HandshakeError> {
+    let theirs = ProtocolVersions::read_from(&hello.nonce);
+    if let Some(version) = us.versions.agree(theirs) {
+        us.incompatible.agreed_with(hello.from, &hello.address);
+        return Ok(version);
+    }
+    us.disagrees_with(hello.from, &hello.address, theirs);
+    send(to, FrameKind::Refused, &HandshakeRefusal::Protocol { ours: us.versions.newest }).await?;
+    Err(HandshakeError::Incompatible(theirs))
 }
 
 async fn preamble<R, W>(from: &mut FrameReader<R>, to: &mut W) -> Result<(), HandshakeError>

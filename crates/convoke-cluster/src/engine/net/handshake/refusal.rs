@@ -6,6 +6,7 @@ use uuid::Uuid;
 use super::PROTOCOL;
 use crate::NodeId;
 use crate::engine::net::frame::FrameError;
+use crate::engine::net::versions::ProtocolVersions;
 
 /// Why a listener does not talk to a caller. Sent to it, so that both logs say the same.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -39,6 +40,8 @@ pub(crate) enum HandshakeError {
     Stranger(String),
     #[error("the caller uses protocol version {0}, but this node uses {PROTOCOL}")]
     Protocol(u16),
+    #[error("the other side runs an incompatible release, with protocol {0}")]
+    Incompatible(ProtocolVersions),
     #[error("the listener did not prove that it has the cluster's secret")]
     Unproven,
     #[error("the other side belongs to another cluster of the same name, {0}")]

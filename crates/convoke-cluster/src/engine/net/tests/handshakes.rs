@@ -17,9 +17,9 @@ use crate::engine::net::kind::FrameKind;
 use crate::engine::node_file::ClusterPlace;
 use crate::{NodeId, Secret};
 
-type Halves = (FrameReader<ReadHalf<DuplexStream>>, WriteHalf<DuplexStream>);
+pub(super) type Halves = (FrameReader<ReadHalf<DuplexStream>>, WriteHalf<DuplexStream>);
 
-fn pipe() -> (Halves, Halves) {
+pub(super) fn pipe() -> (Halves, Halves) {
     let (near, far) = tokio::io::duplex(64 * 1024);
     let halves = |stream| {
         let (read, write) = tokio::io::split(stream);
@@ -45,12 +45,12 @@ async fn meet_at(
     let calling = async {
         let called = call(&mut from_two, &mut to_two, &caller, whom, purpose).await;
         drop((from_two, to_two));
-        called
+        called.map(drop)
     };
     let listening = async {
         let accepted = accept(&mut from_one, &mut to_one, listener, full).await;
         drop((from_one, to_one));
-        accepted
+        accepted.map(|(hello, _)| hello)
     };
     tokio::join!(calling, listening)
 }
