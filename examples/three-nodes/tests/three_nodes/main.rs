@@ -7,3 +7,4 @@ mod latency;
 mod nodes;
 mod script;
 mod stopping;
+mod upgrade;

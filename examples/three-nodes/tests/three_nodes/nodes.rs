@@ -17,6 +17,9 @@ pub(crate) const WITHIN: Duration = Duration::from_secs(30);
 /// Longer than any deadline within the nodes.
 const PATIENCE: Duration = Duration::from_secs(20);
 
+/// The program of this release.
+pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_three-nodes-embedded");
+
 const THREE: [&str; 3] = [
     include_str!("../../config/n1.toml"),
     include_str!("../../config/n2.toml"),
@@ -63,20 +66,26 @@ impl Nodes {
 
     /// The same, each with these flags as well.
     pub(crate) async fn start_with(flags: &[&str]) -> Self {
-        Self::configured(&THREE, "[cluster]\npreset = \"wan\"", flags).await
+        Self::configured(PROGRAM.as_ref(), &THREE, "[cluster]\npreset = \"wan\"", flags).await
     }
 
     /// Five nodes, as patient.
     pub(crate) async fn start_five() -> Self {
-        Self::configured(&FIVE, "[cluster]\npreset = \"wan\"", &[]).await
+        Self::configured(PROGRAM.as_ref(), &FIVE, "[cluster]\npreset = \"wan\"", &[]).await
     }
 
     /// Three nodes with the configuration as it is.
     pub(crate) async fn start_as_shipped() -> Self {
-        Self::configured(&THREE, "[cluster]", &[]).await
+        Self::configured(PROGRAM.as_ref(), &THREE, "[cluster]", &[]).await
     }
 
-    async fn configured(configs: &[&str], section: &str, flags: &[&str]) -> Self {
+    /// Three patient nodes of this program, which take a snapshot after so many entries.
+    pub(crate) async fn start_program(program: &Path, snapshot_every: u64) -> Self {
+        let section = format!("[cluster]\npreset = \"wan\"\nsnapshot_every = {snapshot_every}");
+        Self::configured(program, &THREE, &section, &[]).await
+    }
+
+    async fn configured(program: &Path, configs: &[&str], section: &str, flags: &[&str]) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let free = || [(); 3].map(|()| free_port().expect("a free port"));
         let ports: Vec<[u16; 3]> = configs.iter().map(|_| free()).collect();
@@ -89,7 +98,11 @@ impl Nodes {
             std::fs::write(directory.path().join(format!("n{n}.toml")), config).expect("it can be written");
             let (config, api, health) = (format!("n{n}"), api.to_string(), health.to_string());
             let own = ["--config-path", &config, "--port", &api, "--health-port", &health];
-            Node::launch(directory.path(), own.iter().chain(flags).map(|&flag| flag.to_owned()).collect())
+            Node::launch(
+                program,
+                directory.path(),
+                own.iter().chain(flags).map(|&flag| flag.to_owned()).collect(),
+            )
         });
         let nodes = launched.collect();
         let client = Client::builder().timeout(PATIENCE).build().expect("a client");
@@ -151,6 +164,11 @@ impl Nodes {
         self.nodes[n].program.restart();
     }
 
+    /// Starts this program with the directory and the flags of the node that ended.
+    pub(crate) fn start_again_as(&mut self, n: usize, program: &Path) {
+        self.nodes[n] = Node::launch(program, self.directory.path(), self.nodes[n].arguments.clone());
+    }
+
     /// In place of the first node: one that begins a new cluster with what these have, as in `docs/operations/raft-cluster.md`.
     pub(crate) fn begin_again(&mut self, from: &[usize]) {
         let address = format!("127.0.0.1:{}", free_port().expect("a free port"));
@@ -163,7 +181,8 @@ impl Nodes {
         std::fs::write(self.directory.path().join("again.toml"), config).expect("it can be written");
         let arguments = self.nodes[0].arguments.iter();
         let arguments = arguments.map(|argument| if argument == "n1" { "again" } else { argument });
-        self.nodes[0] = Node::launch(self.directory.path(), arguments.map(str::to_owned).collect());
+        self.nodes[0] =
+            Node::launch(PROGRAM.as_ref(), self.directory.path(), arguments.map(str::to_owned).collect());
     }
 
     /// What all of them said, to be printed after a failure.
@@ -173,8 +192,8 @@ impl Nodes {
 }
 
 impl Node {
-    fn launch(directory: &Path, arguments: Vec<String>) -> Self {
-        let mut program = Command::new(env!("CARGO_BIN_EXE_three-nodes-embedded"));
+    fn launch(program: &Path, directory: &Path, arguments: Vec<String>) -> Self {
+        let mut program = Command::new(program);
         program.args(&arguments).current_dir(directory);
         let url = |flag: &str| {
             let at = arguments.iter().position(|argument| argument == flag).expect("it is given");
