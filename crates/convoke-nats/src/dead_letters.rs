@@ -32,7 +32,7 @@ use crate::{
     },
     jetstream::api::{self, ApiError},
     server::ServerAccess,
-    wire::dead_letter_headers,
+    wire::{self, dead_letter_headers},
 };
 pub(crate) use replay::ReplayDelivery;
 pub(crate) use room::{DeadLetterRoom, DeadLetterWatch};
@@ -76,6 +76,8 @@ struct LetterBatch {
     letters: VecDeque<StoredDeadLetter>,
     /// The number of letters that lie behind it.
     pending: u64,
+    /// True if a newer release wrote one of the letters, so that its message ID is unknown.
+    has_newer: bool,
 }
 
 impl DeadLetters {
@@ -159,12 +161,15 @@ impl DeadLetters {
             .await
             .map_err(late)?
             .map_err(|error| TransportError::new(TransportErrorKind::Unavailable, error))?;
-        let mut batch = LetterBatch { letters: VecDeque::new(), pending: 0 };
+        let mut batch = LetterBatch { letters: VecDeque::new(), pending: 0, has_newer: false };
         loop {
             let answer = timeout_at(by, answers.next()).await.map_err(late)?;
             let answer = answer.ok_or(TransportErrorKind::Disconnected)?;
             match answer.status {
-                None => batch.letters.extend(self.read(&answer)),
+                None => {
+                    batch.has_newer |= wire::check_format(&answer).is_err();
+                    batch.letters.extend(self.read(&answer));
+                }
                 Some(StatusCode::NOT_FOUND) => return Ok(batch),
                 Some(StatusCode::NO_RESPONDERS) => return Err(self.missing()),
                 Some(status) if status.as_u16() == END_OF_BATCH => {
@@ -188,14 +193,25 @@ impl DeadLetters {
         }
     }
 
+    /// Reads a letter in order to replay or drop it.
     async fn one(&self, number: u64, by: Instant) -> Result<Option<StoredDeadLetter>, TransportError> {
+        let answer = self.get(number, by).await?;
+        wire::check_format(&answer)
+            .map_err(|newer| TransportError::new(TransportErrorKind::Refused, newer))?;
+        self.whole(&answer, by).await
+    }
+
+    async fn get(&self, number: u64, by: Instant) -> Result<Message, TransportError> {
         self.connected(by).await?;
         let request = Bytes::from(json!({ "seq": number }).to_string());
-        let answer = match self.server.requests.request(self.direct(), None, request, None, by).await {
-            Err(error) if error.kind() == TransportErrorKind::NoHandler => return Err(self.missing()),
-            answer => answer?,
-        };
-        match self.read(&answer).filter(|_| answer.status.is_none()) {
+        match self.server.requests.request(self.direct(), None, request, None, by).await {
+            Err(error) if error.kind() == TransportErrorKind::NoHandler => Err(self.missing()),
+            answer => answer,
+        }
+    }
+
+    async fn whole(&self, answer: &Message, by: Instant) -> Result<Option<StoredDeadLetter>, TransportError> {
+        match self.read(answer).filter(|_| answer.status.is_none()) {
             Some(letter) => self.with_payload(letter, by).await.map(Some),
             None => Ok(None),
         }
@@ -250,6 +266,14 @@ impl DeadLetters {
     }
 }
 
+/// Fails for a stored message of a newer release, and reports it. The caller tries again later.
+fn check_format(server: &ServerAccess, message: &Message) -> Result<(), TransportError> {
+    wire::check_format(message).map_err(|newer| {
+        server.health.newer_records.report(&newer);
+        TransportError::new(TransportErrorKind::Unavailable, newer)
+    })
+}
+
 fn header(message: &Message, name: &str) -> Option<u64> {
     message.headers.as_ref()?.get(name)?.as_str().parse().ok()
 }
@@ -269,7 +293,7 @@ impl convoke_core::dead_letter::DeadLetters for DeadLetters {
         number: u64,
         by: Instant,
     ) -> BoxFuture<'_, Result<Option<StoredDeadLetter>, TransportError>> {
-        Box::pin(self.one(number, by))
+        Box::pin(async move { self.whole(&self.get(number, by).await?, by).await })
     }
     fn replay(&self, number: u64, by: Instant) -> BoxFuture<'_, Result<bool, TransportError>> {
         Box::pin(async move { Ok(self.send_back(number, None, by).await? != ReplayOutcome::NotFound) })

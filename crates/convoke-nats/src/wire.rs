@@ -23,7 +23,7 @@ pub(crate) mod token;
 
 use async_nats::{HeaderMap, Message, Subject};
 use convoke_core::{
-    backend::{trace::limit_tracestate, transport::Envelope},
+    backend::{format::NewerFormat, trace::limit_tracestate, transport::Envelope},
     codec::Codec,
 };
 
@@ -129,6 +129,13 @@ pub(crate) struct ReadEnvelope {
     /// True if the message came without an envelope: the id is not the sender's.
     pub(crate) stranger: bool,
     pub(crate) codec: Codec,
+}
+
+/// Fails if a newer release wrote the message's envelope. Such a message must stay as it is, because a copy would lose what
+/// this release cannot read.
+pub(crate) fn check_format(message: &Message) -> Result<(), NewerFormat> {
+    let envelope = message.headers.as_ref().and_then(|headers| FoundHeaders::look(headers).envelope);
+    envelope.map_or(Ok(()), Envelope::check_format)
 }
 
 /// Reads the envelope of a message from a stream. One that came without an envelope gets the same ID at every delivery.

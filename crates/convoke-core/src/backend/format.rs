@@ -11,7 +11,10 @@ use std::{error::Error, fmt, iter};
 
 use serde::Deserialize;
 
-use crate::message::codec::{Codec, Limits};
+use crate::message::{
+    codec::{Codec, Limits},
+    envelope::Envelope,
+};
 pub use newer_records::NewerRecords;
 use unknown_fields::AnyValue;
 pub use unknown_fields::UnknownFields;
@@ -59,6 +62,17 @@ impl RecordFormat {
     /// Returns the error for a record in a form that this release does not know, with its version if it has one.
     pub fn newer(self, name: impl fmt::Display, found: Option<u64>) -> NewerFormat {
         NewerFormat { format: self, name: name.to_string(), found }
+    }
+}
+
+impl Envelope {
+    /// Checks the version of an envelope's text.
+    ///
+    /// # Errors
+    /// Returns an error if a newer release wrote the envelope. Its message must wait for a node of that release.
+    pub fn check_format(text: &str) -> Result<(), NewerFormat> {
+        let newer = Self::newer_version(text);
+        newer.map_or(Ok(()), |(version, id)| Err(RecordFormat::new("message", 1).newer(id, Some(version))))
     }
 }
 

@@ -12,7 +12,7 @@ use crate::{
     config::{finding::Finding, profile::Profile},
     message::codec::Codec,
 };
-pub(crate) use versioned_record::VersionedRecord;
+pub(crate) use versioned_record::{RecordContent, VersionedRecord};
 
 /// Stores claims: records of which attempt owns an idempotency key, and of its outcome.
 ///

@@ -70,8 +70,20 @@ impl Expiry {
 
 /// An error from parsing an [`Envelope`] header.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("malformed envelope: {0}")]
-pub struct EnvelopeError(&'static str);
+#[error(transparent)]
+pub struct EnvelopeError(EnvelopeProblem);
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+enum EnvelopeProblem {
+    #[error("malformed envelope: {0}")]
+    Malformed(&'static str),
+    #[error("a newer release of Convoke wrote the envelope in format {0}, and this release reads format 1")]
+    Newer(u64),
+}
+
+fn malformed(problem: &'static str) -> EnvelopeError {
+    EnvelopeError(EnvelopeProblem::Malformed(problem))
+}
 
 impl Envelope {
     /// The maximum length of the text form. It is twice the size of a key, a source and three IDs.
@@ -141,38 +153,47 @@ impl Envelope {
         text
     }
 
+    /// Returns the version and the message ID of a newer release's envelope. Every version starts with these two.
+    pub(crate) fn newer_version(text: &str) -> Option<(u64, Uuid)> {
+        let mut parts = text.split(' ');
+        let version = parts.next()?.parse().ok().filter(|version| *version > 1)?;
+        Some((version, parse_id(parts.next()?).ok()??))
+    }
+
     /// Parses the form that [`to_text`](Self::to_text) writes. Trace context and headers are transmitted
-    /// separately.
+    /// separately. Further parts of the form `name=value` are additions of a newer release, and are ignored.
     ///
     /// # Errors
-    /// Returns an error if any part is malformed.
+    /// Returns an error if any part is malformed, or if the version is newer.
     pub fn from_text(text: &str) -> Result<Self, EnvelopeError> {
         if text.len() > Self::TEXT_BYTES_MAX {
-            return Err(EnvelopeError("longer than 1024 bytes"));
+            return Err(malformed("longer than 1024 bytes"));
         }
         let mut parts = text.split(' ');
-        let mut next = || parts.next().ok_or(EnvelopeError("a part is missing"));
+        let mut next = || parts.next().ok_or(malformed("a part is missing"));
         if next()? != "1" {
-            return Err(EnvelopeError("an unknown version"));
+            let newer =
+                Self::newer_version(text).map(|(version, _)| EnvelopeError(EnvelopeProblem::Newer(version)));
+            return Err(newer.unwrap_or_else(|| malformed("an unknown version")));
         }
-        let id = parse_id(next()?)?.ok_or(EnvelopeError("no id"))?;
-        let number =
-            |text: &str| text.parse::<u64>().map_err(|_| EnvelopeError("not a number of milliseconds"));
+        let id = parse_id(next()?)?.ok_or(malformed("no id"))?;
+        let number = |text: &str| text.parse::<u64>().map_err(|_| malformed("not a number of milliseconds"));
         let (remaining, at_unix_ms) = (number(next()?)?, number(next()?)?);
         let expiry =
             (at_unix_ms != 0).then_some(Expiry { remaining: Duration::from_millis(remaining), at_unix_ms });
         let (correlation, causation) = (parse_id(next()?)?, parse_id(next()?)?);
         let (source, idempotency_key) = (word(next()?)?, word(next()?)?);
+        let mut parts = parts.filter(|part| !part.contains('='));
         let unsampled = match parts.next() {
             None => false,
             Some("0") => true,
-            Some(_) => return Err(EnvelopeError("the part after the key is not `0`")),
+            Some(_) => return Err(malformed("the part after the key is not `0`")),
         };
         if parts.next().is_some() {
-            return Err(EnvelopeError("more than nine parts"));
+            return Err(malformed("more than nine parts"));
         }
         if idempotency_key.is_some_and(|key| Self::check_key(key).is_err()) {
-            return Err(EnvelopeError("an invalid idempotency key"));
+            return Err(malformed("an invalid idempotency key"));
         }
         Ok(Self {
             correlation,
@@ -196,7 +217,7 @@ fn push_id(text: &mut String, id: Option<Uuid>) {
 
 fn word(text: &str) -> Result<Option<&str>, EnvelopeError> {
     match text {
-        "" => Err(EnvelopeError("an empty part")), // it was cut short
+        "" => Err(malformed("an empty part")), // it was cut short
         "-" => Ok(None),
         text => Ok(Some(text)),
     }
@@ -209,7 +230,7 @@ fn parse_id(text: &str) -> Result<Option<Uuid>, EnvelopeError> {
     let mut bytes = [0; 16];
     match URL_SAFE_NO_PAD.decode_slice(text, &mut bytes) {
         Ok(16) => Ok(Some(Uuid::from_bytes(bytes))),
-        _ => Err(EnvelopeError("not an id")),
+        _ => Err(malformed("not an id")),
     }
 }
 

@@ -92,7 +92,7 @@ impl Projection {
     /// Reads the record and its version, and fails for good if the record belongs to other events.
     async fn load(&self) -> Result<Option<(ProjectionRecord, u64)>, StoreError> {
         let Some(stored) = self.store.load(&self.key).await? else { return Ok(None) };
-        let record = ProjectionRecord::decode(&stored.record)?;
+        let record = ProjectionRecord::decode(&stored)?;
         if record.events != self.names {
             let (name, before, now) = (self.name(), record.events.join(", "), self.names.join(", "));
             let failure = self.failure.get_or_init(|| {

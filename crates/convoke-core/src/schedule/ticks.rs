@@ -10,7 +10,8 @@ use super::occurrences::Occurrences;
 use crate::{
     BoxError,
     backend::{
-        store::{StoreError, StoreErrorKind, VersionedRecord},
+        format::{NewerFormat, RecordFormat, UnknownFields},
+        store::{RecordContent, StoreError, StoreErrorKind, VersionedRecord},
         transport::{Outgoing, PARTITION_UNKEYED},
     },
     base::clock,
@@ -47,6 +48,12 @@ struct ScheduleRecord {
     until: Timestamp,
     /// The tick of that time, until the broker has it.
     unsent: Option<Tick>,
+    #[serde(flatten)]
+    unknown: UnknownFields,
+}
+
+impl RecordContent for Option<ScheduleRecord> {
+    const FORMAT: RecordFormat = RecordFormat::new("schedule", 1);
 }
 
 /// The wire name of the ticks of a handler: no two services and no two handlers share one.
@@ -87,6 +94,10 @@ impl TickSender {
                 Ok(()) => begun = true,
                 Err(error) if is_conflict(&error) => {} // another node was faster: its record is read next
                 Err(_) if self.node.is_stopping() => return,
+                Err(ref error) if let Some(newer) = NewerFormat::find(&**error) => {
+                    self.node.newer_records.report(newer);
+                    self.node.pause(AWAY_PAUSE).await;
+                }
                 Err(error) => {
                     warn!(%error, handler = self.handler.title, "a schedule is delayed: its store or broker is \
                         unavailable");
@@ -103,8 +114,8 @@ impl TickSender {
         let mut stored = self.load().await?;
         let record = match stored.value.take() {
             Some(record) if record.schedule == schedule => return Ok(()),
-            Some(record) => ScheduleRecord { schedule, until: record.until.max(now), unsent: record.unsent },
-            None => ScheduleRecord { schedule, until: now, unsent: None },
+            Some(record) => ScheduleRecord { schedule, until: record.until.max(now), ..record },
+            None => ScheduleRecord { schedule, until: now, unsent: None, unknown: UnknownFields::default() },
         };
         stored.value = Some(record);
         Ok(stored.save().await?)

@@ -11,8 +11,9 @@ use uuid::Uuid;
 use super::steps_record::ANSWER_BYTES_MAX;
 use crate::{
     backend::{
+        format::{RecordFormat, UnknownFields},
         outbox::StagedRow,
-        store::{StoreError, VersionedRecord},
+        store::{RecordContent, StoreError, VersionedRecord},
         transport::Outgoing,
     },
     base::clock::millis,
@@ -46,6 +47,12 @@ pub(super) struct AwaitedEvents {
     /// The newest event that was removed from `later` to make room.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     last_dropped: Option<Uuid>,
+    #[serde(flatten)]
+    unknown: UnknownFields,
+}
+
+impl RecordContent for AwaitedEvents {
+    const FORMAT: RecordFormat = RecordFormat::new("awaited events", 1);
 }
 
 /// Identifies an event and its place in the stream.
@@ -76,6 +83,8 @@ pub(super) struct Waiter {
     /// True once the timeout has passed and all events from before it are in their records.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_over: bool,
+    #[serde(flatten)]
+    pub(super) unknown: UnknownFields,
 }
 
 /// The event that a workflow should receive next is no longer stored.
@@ -181,7 +190,9 @@ impl AwaitedEvents {
 
 impl Waiter {
     /// The command that continues the workflow, under this ID.
-    pub(super) fn command(&self, id: Uuid) -> Result<Outgoing, String> {
-        Ok(StagedRow { id, bytes: self.row.clone() }.staged()?.message)
+    pub(super) fn command(&self, id: Uuid) -> Result<Outgoing, StoreError> {
+        let row = StagedRow { id, bytes: self.row.clone() };
+        row.check_format("waiting command")?;
+        Ok(row.staged().map_err(StoreError::refused)?.message)
     }
 }

@@ -181,7 +181,7 @@ impl UntypedJob {
             let awaited = awaited.map_err(JobError::of_store)?;
             let Some(waiter) = awaited.value.waiter(wait.waiter_id) else { continue };
             let command = waiter.command(derived_id(message_id, &job.service, "convoke cancel", 0));
-            let command = command.map_err(|error| JobError::new(JobErrorKind::Undecodable, error))?;
+            let command = command.map_err(JobError::of_store)?;
             return enqueue(self.node(), command, None).await.map_err(|error| {
                 JobError::new(
                     JobErrorKind::Unavailable,

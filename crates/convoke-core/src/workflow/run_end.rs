@@ -170,6 +170,9 @@ impl Context {
     /// of a mark that is now removed.
     pub(crate) async fn review_steps(&self, error: &DeliveryError) -> bool {
         let (Some(steps), DeliveryError::Faulted(fault)) = (self.used_steps(), error) else { return false };
+        if self.check_steps_format().is_err() {
+            return false;
+        }
         let (needed, lost, was_replayed) = {
             let trail = steps.trail.lock();
             let lost = if fault.step().is_none() { trail.lost_waits() } else { Vec::new() };

@@ -23,7 +23,10 @@ use super::{
 };
 use crate::{
     BoxError,
-    backend::store::{StoreError, StoreErrorKind, VersionedRecord},
+    backend::{
+        format::NewerFormat,
+        store::{StoreError, StoreErrorKind, VersionedRecord},
+    },
     base::sync::Mutex,
     message::{MessageKind, error::joined, outcome::Fault},
     runtime::context::Context,
@@ -55,6 +58,8 @@ pub(crate) struct RunSteps {
     pub(super) job_record: Mutex<Option<VersionedRecord<JobRecord>>>,
     /// True if the attempt reached its deadline while it waited for another service.
     pub(super) has_unanswered_call: AtomicBool,
+    /// The record of a newer release at which a step stopped.
+    newer: Mutex<Option<NewerFormat>>,
     /// True if the attempt stored the result of a step.
     got_on: AtomicBool,
     is_loaded: AtomicBool,
@@ -106,6 +111,7 @@ impl RunSteps {
     /// Begins a new attempt in the same context, which takes the same steps again.
     pub(crate) fn begin(&self) {
         *self.trail.lock() = StepTrail::default();
+        *self.newer.lock() = None;
     }
 
     /// The name of the transaction step that is being polled.
@@ -255,6 +261,10 @@ impl<'a> RunningStep<'a> {
 
     /// Records how the step ended, and passes its result on.
     pub(super) fn end<T>(mut self, result: Result<T, Fault>) -> Result<T, Fault> {
+        if let Some(newer) = result.as_ref().err().and_then(|fault| NewerFormat::find(fault.source())) {
+            self.cx.node_inner().newer_records.report(newer);
+            *self.cx.steps().newer.lock() = Some(newer.clone());
+        }
         let unfinished = result.as_ref().err().map(|fault| match fault.is_waiting() {
             true => Unfinished::Suspended,
             false => Unfinished::Failed(joined(&fault.chain()).chars().take(ERROR_CHARS_MAX).collect()),
@@ -286,8 +296,16 @@ impl Context {
         if let Some(replay) = self.endpoint().info.replay() {
             return Err(Fault::poison(replay.may_not("use steps")));
         }
+        self.check_steps_format()?;
         self.steps().trail.lock().begin(name, wait)?;
         Ok(RunningStep { cx: self, name, has_ended: false })
+    }
+
+    /// Fails if a step of this attempt stopped at a record of a newer release. The handler may have taken that for the step's
+    /// own error and gone on, so the attempt must neither take another step nor have an outcome.
+    pub(crate) fn check_steps_format(&self) -> Result<(), Fault> {
+        let newer = self.used_steps().and_then(|steps| steps.newer.lock().clone());
+        newer.map_or(Ok(()), |newer| Err(Fault::new(StoreError::from(newer))))
     }
 
     /// Locks the record, and loads it if necessary.

@@ -9,6 +9,10 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
 use crate::{
+    backend::{
+        format::{RecordFormat, UnknownFields},
+        store::RecordContent,
+    },
     base::clock,
     message::{
         codec::{Codec, Limits, canonical, unit_fingerprint},
@@ -32,6 +36,11 @@ const ENDS_MAX: usize = 16;
 #[serde(transparent)]
 pub(super) struct StepsRecord(BTreeMap<String, StoredStep>);
 
+// A step may be named `format`. Its entry is a map, and so is not taken for a version.
+impl RecordContent for StepsRecord {
+    const FORMAT: RecordFormat = RecordFormat::new("steps", 1);
+}
+
 /// The result of a finished step.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct StoredStep {
@@ -54,6 +63,8 @@ pub(super) struct StoredStep {
     /// True if the step may have made writes that only the handler's outcome commits.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_uncommitted: bool,
+    #[serde(flatten)]
+    unknown: UnknownFields,
 }
 
 /// The sorted fingerprints of a command's name and fields. Empty if the step is not a command.

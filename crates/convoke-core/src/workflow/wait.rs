@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     backend::{
+        format::UnknownFields,
         outbox::StagedRow,
         store::{StoreErrorKind, VersionedRecord},
     },
@@ -301,7 +302,16 @@ impl RunningWait<'_> {
             StagedItem { message: cx.continuation(target.waiter_id, None)?, due: StagedDue::Enqueued(None) };
         let StagedRow { id, bytes: row } = StagedRow::of(&command).map_err(Fault::new)?;
         let entered = Some((target.hash(), now));
-        let waiter = Waiter { first_run: cx.id(), until, id, row, entered, woken_by: None, is_over: false };
+        let waiter = Waiter {
+            first_run: cx.id(),
+            until,
+            id,
+            row,
+            entered,
+            woken_by: None,
+            is_over: false,
+            unknown: UnknownFields::default(),
+        };
         for (event, record) in target.events.iter().zip(records) {
             record.value.enter(waiter.clone(), now, event, &target.key)?;
             match record.save().await {

@@ -142,6 +142,7 @@ async fn rescue_messages(server: &ServerAccess, names: &NodeSubjects) -> Result<
     let replays = StreamReader::new(&server.requests, names.stream(StreamSource::Replays));
     let filter = format!("{namespace}.replay.{service}.node.{node}.>");
     while let Some(StoredMessage { sequence, message, .. }) = replays.next(&filter, 1, soon()).await? {
+        super::check_format(server, &message)?;
         // The other kinds still have their dead letter, or it was dropped.
         if matches!(dead_letter_headers::replay_kind(message.headers.as_ref()), ReplayKind::Run) {
             let name = names.stored_name(&message.subject).unwrap_or_default();
@@ -153,6 +154,7 @@ async fn rescue_messages(server: &ServerAccess, names: &NodeSubjects) -> Result<
     let parked = StreamReader::new(&server.requests, names.parked_stream());
     let filter = format!("{namespace}.park.wait.{service}.node.{node}.>");
     while let Some(StoredMessage { sequence, message, .. }) = parked.next(&filter, 1, soon()).await? {
+        super::check_format(server, &message)?;
         rescue(dead_letter_headers::read_parked(service, &message), "it was parked").await?;
         parked.delete(sequence, soon()).await?;
     }

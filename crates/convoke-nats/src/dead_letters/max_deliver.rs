@@ -3,7 +3,7 @@
 //! A message that ends every node that takes it leaves nobody to write its letter. The server stops handing it over
 //! after so many deliveries and says so in an advisory, which a stream keeps until one node has written the letter.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::SystemTime};
 
 use async_nats::{
     Message,
@@ -133,33 +133,28 @@ impl MaxDeliverWatch {
         let info =
             self.server.requests.api::<StreamInfo>(&format!("STREAM.INFO.{stream}"), &Value::Null).await?;
         let position = Position { epoch: info.epoch(), sequence: *sequence };
-        Ok(StreamMessage::try_from(raw)
-            .ok()
-            .and_then(|raw| self.letter_of(raw, advisory, position, source, owner)))
+        let Ok(StreamMessage { subject, headers, payload, time, .. }) = StreamMessage::try_from(raw) else {
+            return Ok(None);
+        };
+        let headers = Some(headers);
+        let message =
+            Message { subject, reply: None, payload, headers, status: None, description: None, length: 0 };
+        super::check_format(&self.server, &message).map_err(ApiError::Transport)?;
+        Ok(self.letter_of((message, time.into()), advisory, position, source, owner))
     }
 
     fn letter_of(
         &self,
-        raw: StreamMessage,
+        (message, stored): (Message, SystemTime),
         advisory: &MaxDeliverAdvisory,
         position: Position,
         source: StreamSource,
         owner: &MessageOwner<'_>,
     ) -> Option<DeadLetter> {
-        let StreamMessage { subject, headers, payload, .. } = raw;
-        let name = Arc::from(self.names.stored_name(&subject)?);
+        let name = Arc::from(self.names.stored_name(&message.subject)?);
         let replay = (source == StreamSource::Replays)
-            .then(|| dead_letter_headers::read_replay(Some(&headers), std::time::Duration::ZERO));
-        let message = Message {
-            subject,
-            reply: None,
-            payload: payload.clone(),
-            headers: Some(headers),
-            status: None,
-            description: None,
-            length: 0,
-        };
-        let id = wire::id_of_stored(position.sequence, raw.time.into());
+            .then(|| dead_letter_headers::read_replay(message.headers.as_ref(), std::time::Duration::ZERO));
+        let id = wire::id_of_stored(position.sequence, stored);
         let (mut envelope, codec, stranger) = wire::read(&message).map_or_else(
             |_| (Envelope::default(), Codec::default(), true),
             |r| (r.envelope, r.codec, r.stranger),
@@ -175,7 +170,7 @@ impl MaxDeliverWatch {
         Some(DeadLetter {
             message: Incoming {
                 name,
-                payload: Payload::Bytes { codec, bytes: payload },
+                payload: Payload::Bytes { codec, bytes: message.payload },
                 envelope,
                 received,
                 position,

@@ -47,6 +47,7 @@ impl ServiceParking {
         let Some(first) = stream.next(&self.names.park_wait(place), 1, by).await? else {
             return Ok(ParkingState::default());
         };
+        super::check_format(&self.server, &first.message)?;
         let mut letter = dead_letter_headers::read_parked(&self.names.service, &first.message);
         // If a part has expired, the message cannot be decoded and becomes a dead letter.
         large_payload::restore(&self.server.requests, &self.names, &mut letter.message, by).await?;

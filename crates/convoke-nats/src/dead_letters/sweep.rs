@@ -118,7 +118,7 @@ impl DeadLetters {
             let letters = batch.letters.iter().map(|stored| &stored.letter);
             let holding = letters.filter(|letter| letter.holds && letter.target() == target);
             let found: BTreeSet<_> = holding.map(|letter| letter.message.envelope.id()).collect();
-            heads.retain(|head| !found.contains(&head_id(&head.message.payload)));
+            heads.retain(|head| !batch.has_newer && !found.contains(&head_id(&head.message.payload)));
             if batch.pending == 0 {
                 break;
             }
@@ -131,6 +131,7 @@ impl DeadLetters {
     async fn wake(&self, target: &str, key: &str, by: Instant) -> Result<(), TransportError> {
         let subject = format!("{}{key}", self.parked_prefix("wait", target));
         let Some(first) = self.parked().next(&subject, 1, by).await? else { return Ok(()) };
+        super::check_format(&self.server, &first.message)?;
         let mut letter = dead_letter_headers::read_parked(&self.names.service, &first.message);
         large_payload::restore(&self.server.requests, &self.names, &mut letter.message, by).await?;
         // With its own id, it would drop the dead letter that the parked message may become.

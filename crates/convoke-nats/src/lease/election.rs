@@ -4,6 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use async_nats::{Message, Subscriber, header::NATS_SEQUENCE};
 use bytes::Bytes;
+use convoke_core::{
+    backend::format::{NewerFormat, RecordFormat},
+    codec::Codec,
+};
 use futures_util::StreamExt;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use uuid::Uuid;
@@ -19,6 +23,7 @@ use crate::{
     stores::NodeRecords,
 };
 
+const FORMAT: RecordFormat = RecordFormat::new("lease", 1);
 /// The lease is renewed so often in its time.
 const RENEWALS: u32 = 3;
 /// The part of a lease by which it ends earlier for its holder: clocks differ in their speed, and what runs for the leader
@@ -36,6 +41,8 @@ pub(super) struct LeaseElection {
     ttl: Duration,
     http: Option<String>,
     seen: SeenLease,
+    /// Set while the record is a newer release's. Nothing then says when it ends, so it is never taken.
+    newer: Option<NewerFormat>,
     standing: Arc<LeaseStanding>,
 }
 
@@ -50,7 +57,7 @@ impl LeaseElection {
         let records = NodeRecords::new(&server.link, &server.requests, &names.nodes_bucket());
         let run = Uuid::now_v7();
         let seen = SeenLease::new(run, ttl);
-        Self { server, names, records, run, ttl, http, seen, standing }
+        Self { server, names, records, run, ttl, http, seen, newer: None, standing }
     }
 
     /// Runs until the connection is closed. A node that takes no more work leads no more, however that came.
@@ -96,7 +103,7 @@ impl LeaseElection {
                 _ = link.changed() => stale = true, // what was told meanwhile did not reach us
                 () = sleep_until(self.seen.free_at), if !free => {}
                 // what ran here in an earlier term has ended, too
-                () = standing.idle(), if free && !standing.leaving.is_cancelled() => match self.take().await {
+                () = standing.idle(), if free && self.newer.is_none() && !standing.leaving.is_cancelled() => match self.take().await {
                     None => stale = true,
                     held => return held,
                 },
@@ -160,7 +167,7 @@ impl LeaseElection {
                 Ok(written) => return written,
                 Err(_) => continue,
             }
-            if self.read().await.is_ok() && self.seen.is_anothers() {
+            if self.read().await.is_ok() && (self.seen.is_anothers() || self.newer.is_some()) {
                 return None;
             }
         }
@@ -208,7 +215,18 @@ impl LeaseElection {
 
     /// A record that was removed, or that nobody can read, says nothing about who leads.
     fn see(&mut self, revision: u64, content: &[u8]) {
-        self.seen.see(revision, serde_json::from_slice(content).ok(), Instant::now());
+        let was_newer = self.newer.is_some();
+        self.newer = FORMAT.check(self.names.lease_record(), Codec::Json, content).err();
+        match &self.newer {
+            Some(newer) => {
+                self.server.health.newer_records.report(newer);
+                self.standing.trouble(newer.to_string());
+            }
+            None if was_newer => self.standing.fine(),
+            None => {}
+        }
+        let record = serde_json::from_slice(content).ok().filter(|_| self.newer.is_none());
+        self.seen.see(revision, record, Instant::now());
     }
 
     /// Notes whether NATS answered. After a failure there is a pause, and the streams are looked at again.

@@ -208,7 +208,7 @@ impl Stores {
         let Some(entry) = self.inner.claims.last(name, deadline).await? else {
             return Ok(FoundClaim::NOTHING);
         };
-        let record = if entry.data.is_empty() { None } else { Some(StoredClaim::decode(&entry.data)?) };
+        let record = if entry.data.is_empty() { None } else { Some(StoredClaim::decode(name, &entry.data)?) };
         Ok(FoundClaim { revision: entry.revision, at: entry.at, record })
     }
 

@@ -1,16 +1,25 @@
-use std::time::Duration;
+use std::{borrow::Cow, time::Duration};
 
 use bytes::Bytes;
-use convoke_core::backend::store::{Claim, StoreError, StoredOutcome};
+use convoke_core::{
+    backend::{
+        format::RecordFormat,
+        store::{Claim, StoreError, StoredOutcome},
+    },
+    codec::Codec,
+};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 /// The form that is written, and the only one that is read.
 const VERSION: u8 = 1;
+const FORMAT: RecordFormat = RecordFormat::new("claim", VERSION as u64);
+/// The first byte of a record: a MessagePack array of nine fields. A newer release may append up to six more.
+const NINE_FIELDS: u8 = 0x99;
 /// Room for all of a record but its answer.
 const HEAD_BYTES_MAX: usize = 96;
 
-/// A claim as it is stored, in MessagePack.
+/// A claim as it is stored, in MessagePack. To save room, it is an array whose first element is the version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredClaim {
     version: u8,
@@ -102,9 +111,19 @@ impl StoredClaim {
             .expect("a record has nothing that MessagePack cannot hold");
         bytes.into()
     }
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
+    pub(super) fn decode(name: &str, bytes: &[u8]) -> Result<Self, StoreError> {
+        let mut bytes = Cow::Borrowed(bytes);
+        match *bytes {
+            [length @ 0x91..=0x9f, version @ 0..=0x7f, ..] => {
+                FORMAT.check_version(name, version.into())?;
+                if length > NINE_FIELDS {
+                    bytes.to_mut()[0] = NINE_FIELDS; // decoding ends before the added fields
+                }
+            }
+            _ => FORMAT.check(name, Codec::MessagePack, &bytes)?,
+        }
         let unreadable = |why: String| StoreError::refused(format!("failed to decode a stored claim: {why}"));
-        let record: Self = rmp_serde::from_slice(bytes).map_err(|error| unreadable(error.to_string()))?;
+        let record: Self = rmp_serde::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))?;
         match record.version {
             VERSION => Ok(record),
             other => Err(unreadable(format!("its format is {other}, but this version reads {VERSION}"))),
@@ -138,7 +157,7 @@ mod tests {
         let all =
             [running.released(), running.ended(&outcome(false)), running.ended(&outcome(true)), running];
         for record in all {
-            assert_eq!(StoredClaim::decode(&record.encode()).expect("ours"), record);
+            assert_eq!(StoredClaim::decode("k", &record.encode()).expect("ours"), record);
         }
         assert_eq!(record().lease(), Duration::from_millis(2), "rounded up");
         assert_eq!(record().ended(&outcome(true)).outcome(), Some(outcome(true)));
@@ -152,13 +171,13 @@ mod tests {
     #[test]
     fn what_we_did_not_write_is_told() {
         let later = StoredClaim { version: 2, ..record() };
-        let text = StoredClaim::decode(&later.encode()).expect_err("of a later version").to_string();
-        assert!(text.contains("its format is 2"), "{text}");
-        assert!(StoredClaim::decode(b"x").is_err());
+        let text = StoredClaim::decode("k", &later.encode()).expect_err("of a later version").to_string();
+        assert!(text.contains("wrote the claim `k` in format 2"), "{text}");
+        assert!(StoredClaim::decode("k", b"x").is_err());
         let mut odd = record().encode().to_vec();
         odd[2] = 9; // the state
         assert!(
-            StoredClaim::decode(&odd)
+            StoredClaim::decode("k", &odd)
                 .expect_err("no state")
                 .to_string()
                 .contains("9 is not a valid claim state")

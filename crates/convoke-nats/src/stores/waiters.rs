@@ -116,7 +116,8 @@ async fn listen(link: Arc<ServerConnection>, subject: String, heard: watch::Send
 
 /// Returns `true` if a wait may be over: a run that goes on, as a renewal says, is no news.
 fn is_end(message: &Message) -> bool {
-    StoredClaim::decode(&message.payload).map_or(true, |record| record.state != StoredClaimState::Running)
+    StoredClaim::decode(&message.subject, &message.payload)
+        .map_or(true, |record| record.state != StoredClaimState::Running)
 }
 
 #[cfg(all(test, unix))]

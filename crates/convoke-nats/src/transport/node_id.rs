@@ -8,7 +8,13 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use convoke_core::backend::transport::{TransportError, TransportErrorKind};
+use convoke_core::{
+    backend::{
+        format::RecordFormat,
+        transport::{TransportError, TransportErrorKind},
+    },
+    codec::Codec,
+};
 use futures_util::StreamExt;
 use tokio::{
     sync::Notify,
@@ -23,6 +29,8 @@ use crate::{
     wire,
 };
 
+/// Version 1 is only the ID of the run. A later one is JSON with the field `format`.
+const FORMAT: RecordFormat = RecordFormat::new("node record", 1);
 /// The time for which a node with our id, or the server, may take to answer.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
 /// So often other nodes may be first before it is tried again later.
@@ -87,7 +95,13 @@ impl NodePresence {
         for _ in 0..ROUNDS_MAX {
             let before = match self.record().await? {
                 Some(record) if record.content == self.instance.as_bytes() => return Ok(()),
-                before => before.map_or(0, |record| record.revision),
+                Some(record) => {
+                    let checked = FORMAT.check(self.names.node_record(), Codec::Json, &record.content);
+                    checked
+                        .map_err(|newer| Error::refused(format!("{newer}, or give this node another id")))?;
+                    record.revision
+                }
+                None => 0,
             };
             self.ping().await?;
             if self.tasks.is_empty() {

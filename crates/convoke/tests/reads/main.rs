@@ -5,6 +5,7 @@
 mod faults;
 mod fresh;
 mod lab;
+mod newer_release;
 mod planted;
 mod projections;
 mod rebuilds;

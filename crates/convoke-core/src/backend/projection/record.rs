@@ -4,10 +4,18 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::backend::{store::StoreError, transport::Position};
+use super::StoredProjection;
+use crate::{
+    backend::{
+        format::{NewerFormat, RecordFormat, UnknownFields},
+        store::StoreError,
+        transport::Position,
+    },
+    message::codec::Codec,
+};
 
 /// The format that this program writes and reads. Fields with defaults can be added without changing it.
-const FORMAT: u32 = 1;
+const FORMAT: u64 = 1;
 
 /// A position that can be compared and stored. The default comes before every event.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -20,7 +28,7 @@ pub(crate) struct Place {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ProjectionRecord {
-    format: u32,
+    format: u64,
     /// The wire names of its events, sorted.
     pub(crate) events: Vec<String>,
     /// Every event up to here is applied.
@@ -39,6 +47,8 @@ pub(crate) struct ProjectionRecord {
     pub(crate) obstacle: Option<Obstacle>,
     pub(crate) node: String,
     pub(crate) updated: u64,
+    #[serde(flatten)]
+    unknown: UnknownFields,
 }
 
 /// The reason why a projection has stopped.
@@ -60,13 +70,13 @@ impl ProjectionRecord {
         }
     }
 
-    pub(crate) fn decode(text: &str) -> Result<Self, StoreError> {
-        match serde_json::from_str::<Self>(text).map_err(StoreError::refused)? {
-            record if record.format == FORMAT => Ok(record),
-            Self { format, .. } => Err(StoreError::refused(format!(
-                "the projection's record has format {format}, and this program reads format {FORMAT}"
-            ))),
-        }
+    pub(crate) fn check_format(stored: &StoredProjection) -> Result<(), NewerFormat> {
+        RecordFormat::new("projection", FORMAT).check(&stored.name, Codec::Json, stored.record.as_bytes())
+    }
+
+    pub(crate) fn decode(stored: &StoredProjection) -> Result<Self, StoreError> {
+        Self::check_format(stored)?;
+        Ok(Self { format: FORMAT, ..serde_json::from_str(&stored.record).map_err(StoreError::refused)? })
     }
 
     pub(crate) fn encode(&self) -> String {

@@ -90,7 +90,7 @@ impl ProjectionAdmin {
         let stored = self.store.list(&self.scope).await?;
         stored
             .iter()
-            .map(|one| Ok(ProjectionStatus::of(&one.name, &ProjectionRecord::decode(&one.record)?)))
+            .map(|one| Ok(ProjectionStatus::of(&one.name, &ProjectionRecord::decode(one)?)))
             .collect()
     }
 
@@ -106,7 +106,7 @@ impl ProjectionAdmin {
             let Some(stored) = self.store.load(&key).await? else {
                 return Err(StoreError::refused(format!("the service has no projection `{name}`")));
             };
-            let mut record = ProjectionRecord::decode(&stored.record)?;
+            let mut record = ProjectionRecord::decode(&stored)?;
             // A retry must not skip a later event than the first try saw.
             let is_same = *target.get_or_insert(record.position) == record.position;
             let Some(obstacle) = record.obstacle.take().filter(|_| is_same) else { return Ok(None) };
@@ -124,9 +124,11 @@ impl ProjectionAdmin {
     /// It does not touch your tables. A node that starts with this name afterwards applies every event again.
     ///
     /// # Errors
-    /// Returns an error if the store does not respond.
+    /// Returns an error if the store does not respond, or if a newer release wrote the record.
     pub async fn forget(&self, name: &str) -> Result<bool, StoreError> {
-        self.store.remove(&ProjectionKey::new(&self.scope, name)).await
+        let key = ProjectionKey::new(&self.scope, name);
+        self.store.load(&key).await?.as_ref().map(ProjectionRecord::check_format).transpose()?;
+        self.store.remove(&key).await
     }
 }
 

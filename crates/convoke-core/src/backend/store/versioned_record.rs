@@ -5,10 +5,18 @@ use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{InboxStore, StoreError, StoreErrorKind};
-use crate::message::codec::{Codec, Limits};
+use crate::{
+    backend::format::RecordFormat,
+    message::codec::{Codec, Limits},
+};
 
 /// The most conflicts that one [`VersionedRecord::update`] accepts. Each one means that another writer succeeded.
 const CONFLICTS_MAX: u32 = 256;
+
+/// The content of a [`VersionedRecord`].
+pub(crate) trait RecordContent: Default + Serialize + DeserializeOwned {
+    const FORMAT: RecordFormat;
+}
 
 /// A decoded record and the version at which it was read. A missing record has the default value.
 pub(crate) struct VersionedRecord<T> {
@@ -18,7 +26,7 @@ pub(crate) struct VersionedRecord<T> {
     version: Option<u64>,
 }
 
-impl<T: Default + Serialize + DeserializeOwned> VersionedRecord<T> {
+impl<T: RecordContent> VersionedRecord<T> {
     /// Returns a record that is assumed not to exist.
     pub(crate) fn empty(store: &Arc<dyn InboxStore>, scope: String) -> Self {
         Self { value: T::default(), store: store.clone(), scope, version: None }
@@ -33,6 +41,7 @@ impl<T: Default + Serialize + DeserializeOwned> VersionedRecord<T> {
     pub(crate) async fn reload(&mut self) -> Result<(), StoreError> {
         (self.value, self.version) = match self.store.load(&self.scope).await? {
             Some((bytes, version)) => {
+                T::FORMAT.check(&self.scope, Codec::MessagePack, &bytes)?;
                 let value = Codec::MessagePack.decode(&bytes, &Limits::default());
                 (value.map_err(StoreError::refused)?, Some(version))
             }

@@ -132,6 +132,11 @@ impl<'a> OwnedClaim<'a> {
                 Ok(recorded) => return Ok(recorded),
                 Err(error) => error,
             };
+            if let CommitError::Unavailable(error) = &error
+                && let Some(newer) = error.newer_format()
+            {
+                node.newer_records.report(newer);
+            }
             match (self.waiter, error) {
                 (Waiter::Caller(_), error @ (CommitError::Unavailable(_) | CommitError::StaleVersion)) => {
                     debug!(%error, "failed to store an outcome; retrying");

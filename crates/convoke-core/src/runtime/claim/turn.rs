@@ -88,6 +88,9 @@ impl NodeShared {
                 Waiter::Stream if self.is_stopping() => return Err(NoTurn::Interrupted),
                 Waiter::Stream => store.claim(key, claim).await,
             };
+            if let Some(newer) = claimed.as_ref().err().and_then(StoreError::newer_format) {
+                self.newer_records.report(newer);
+            }
             match claimed {
                 Ok(Claimed::Owned { fence, message_id, attempt }) => {
                     let holder = ClaimHolder { owner: claim.owner, fence };
@@ -104,7 +107,9 @@ impl NodeShared {
                 }
                 Err(error) if reply_by.is_some() => return Err(NoTurn::StoreFailed(error)),
                 Err(error) => {
-                    if let Some(messages) = self.outage_lines.delayed.count() {
+                    if error.newer_format().is_none()
+                        && let Some(messages) = self.outage_lines.delayed.count()
+                    {
                         warn!(messages, %error, "the idempotency store is unavailable; messages are delayed");
                     }
                     failures += 1;

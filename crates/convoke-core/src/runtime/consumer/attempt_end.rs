@@ -14,7 +14,7 @@ pub(crate) enum AttemptEnd {
     Completed(Answer),
     /// The handler asked to run again after this delay.
     Postponed(Duration),
-    /// One of the node's stores is unavailable.
+    /// One of the node's stores is unavailable, or has a record of a newer release.
     StoreUnavailable(Fault),
     /// The handler did not start, because a limit was reached.
     NotAdmitted,
@@ -41,7 +41,7 @@ impl AttemptEnd {
 fn is_store_outage(fault: &Fault) -> bool {
     let first: &(dyn Error + 'static) = fault.source();
     let causes = iter::successors(Some(first), |&error| error.source()).take(CAUSES_MAX);
-    causes
-        .filter_map(|error| error.downcast_ref())
-        .any(|error: &StoreError| error.kind() == StoreErrorKind::Unavailable)
+    causes.filter_map(|error| error.downcast_ref()).any(|error: &StoreError| {
+        matches!(error.kind(), StoreErrorKind::Unavailable | StoreErrorKind::NewerFormat)
+    })
 }

@@ -10,7 +10,7 @@ use tracing::{error, info, warn};
 
 use super::{ConsumerHandlers, HandlerWork, WorkDone, attempt_end::AttemptEnd};
 use crate::{
-    backend::{coordinator::leadership::Fence, transport::Subscription},
+    backend::{coordinator::leadership::Fence, format::NewerFormat, transport::Subscription},
     base::clock::millis,
     handler::behavior::{Answer, Delivery},
     message::{error::joined, outcome::Fault},
@@ -241,6 +241,11 @@ impl ConsumerHandlers {
     ) -> ControlFlow<RunsEnded, Duration> {
         reruns.outages = reruns.outages.saturating_add(1);
         let (pause, patience) = (store_backoff(reruns.outages), self.node.config.patience);
+        // It waits for an upgrade, however long that takes.
+        if let Some(newer) = NewerFormat::find(fault.source()) {
+            self.node.newer_records.report(newer);
+            return ControlFlow::Continue(pause);
+        }
         let error = joined(&fault.chain());
         if !reruns.may_stall(pause, patience) {
             let error = format!("a store was unavailable for longer than `patience` ({patience:?}): {error}");

@@ -114,17 +114,19 @@ impl SentCommand<'_> {
         })
     }
 
-    /// Runs the handler without a claim if its options allow that.
+    /// Runs the handler without a claim if its options allow that. The claim of a newer release may hold an outcome, so
+    /// it never does.
     async fn serve_without_store(&self, error: &StoreError) -> Result<Response, DeliveryError> {
         let SharedEndpoint { node, endpoint } = &**self.server;
         let name = endpoint.info.name;
-        if endpoint.info.options.on_store_error == OnStoreError::Proceed {
+        let is_outage = error.newer_format().is_none();
+        if is_outage && endpoint.info.options.on_store_error == OnStoreError::Proceed {
             if let Some(requests) = node.outage_lines.unclaimed.count() {
                 warn!(name, requests, %error, "running without an idempotency claim; a duplicate may run again");
             }
             return answered(self.server.run(self.body.clone(), Arc::new(self.context())).await, false);
         }
-        if let Some(requests) = node.outage_lines.refused.count() {
+        if is_outage && let Some(requests) = node.outage_lines.refused.count() {
             warn!(name, requests, %error, "command rejected: the idempotency store is unavailable");
         }
         let store = node.stores.idempotency.name();

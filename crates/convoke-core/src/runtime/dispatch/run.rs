@@ -209,6 +209,7 @@ impl HandlerEndpoint {
             (Some(fence), None) => Box::pin(node.run_led(fence, &cx, run)).await??,
             (Some(fence), Some(key)) => Box::pin(node.run_led(fence, &cx, key.guard(run))).await???,
         };
+        cx.check_steps_format().map_err(DeliveryError::Faulted)?;
         let answer = match delivered {
             // A behaviour that refuses when the handler has run cannot undo it.
             Err(failed) if failed.executed() == Executed::No && cx.attempt() > runs_before => {

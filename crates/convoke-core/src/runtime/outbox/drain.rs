@@ -176,7 +176,7 @@ impl NodeShared {
         published: &[Uuid],
         window: PublishWindow,
     ) -> (Vec<RowResult>, bool) {
-        let mut settled = Vec::new();
+        let (mut settled, mut goes_on) = (Vec::new(), true);
         let mut partitions: BTreeMap<(u8, usize), Partition<'_>> = BTreeMap::new();
         for (index, (place, row)) in rows.iter().enumerate() {
             if published.contains(&row.id) {
@@ -184,6 +184,14 @@ impl NodeShared {
                 continue;
             }
             let staged = row.staged();
+            // Its key is unknown, so all later rows wait with it. The slot is given back, for a newer node to take.
+            if staged.is_err()
+                && let Err(newer) = row.check_format("outbox row")
+            {
+                self.newer_records.report(&newer);
+                goes_on = false;
+                break;
+            }
             let partition = match &staged {
                 Ok(staged) if staged.message.partition != PARTITION_UNKEYED => (staged.message.partition, 0),
                 _ => (PARTITION_UNKEYED, index),
@@ -191,7 +199,6 @@ impl NodeShared {
             partitions.entry(partition).or_default().push((place, staged));
         }
         let partitions = partitions.into_values().map(|partition| self.publish_partition(partition, window));
-        let mut goes_on = true;
         for (published, succeeded) in join_all(partitions).await {
             settled.extend(published);
             goes_on &= succeeded;

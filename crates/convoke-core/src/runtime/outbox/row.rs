@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     backend::{
+        format::{NewerFormat, RecordFormat},
         outbox::{RowInfo, StagedRow},
         transport::{Outgoing, PARTITION_UNKEYED},
     },
@@ -22,9 +23,14 @@ use crate::{
     runtime::staging::{StagedDue, StagedItem},
 };
 
+/// The newest version of a row that this release reads.
+const VERSION: u64 = 1;
+
 /// As it is written. Fields can be added: they are written with their names.
 #[derive(Serialize, Deserialize)]
 struct EncodedRow {
+    #[serde(default, skip_serializing)]
+    format: u64,
     name: String,
     command: bool,
     partition: u8,
@@ -69,6 +75,7 @@ impl StagedRow {
             StagedDue::Enqueued(due) => due.map(millis),
         };
         let written = EncodedRow {
+            format: VERSION,
             name: message.name.to_owned(),
             command: message.kind == MessageKind::Command,
             partition: message.partition,
@@ -117,9 +124,21 @@ impl StagedRow {
         Ok(StagedItem { message, due })
     }
 
+    /// Fails if a newer release wrote the row, which [`staged`](Self::staged) does not tell from damage. `kind` names the row in
+    /// the error.
+    pub(crate) fn check_format(&self, kind: &'static str) -> Result<(), NewerFormat> {
+        RecordFormat::new(kind, VERSION).check(self.id, Codec::MessagePack, &self.bytes)?;
+        self.written().map_or(Ok(()), |written| Envelope::check_format(&written.envelope))
+    }
+
     fn written(&self) -> Result<EncodedRow, String> {
         let limits = Limits::default().payload_bytes_max(Self::BYTES_MAX);
-        Codec::MessagePack.decode(&self.bytes, &limits).map_err(|error| error.to_string())
+        let written: EncodedRow =
+            Codec::MessagePack.decode(&self.bytes, &limits).map_err(|error| error.to_string())?;
+        RecordFormat::new("row", VERSION)
+            .check_version(self.id, written.format)
+            .map_err(|error| error.to_string())?;
+        Ok(written)
     }
 }
 

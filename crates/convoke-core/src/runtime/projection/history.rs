@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::{
     backend::{
+        format::NewerFormat,
         outbox::StagedRow,
         projection::{KeptEvent, LOCAL_EPOCH, ProjectionRecord, ProjectionStore},
         transport::{Incoming, Outgoing, PARTITION_UNKEYED, Position, TransportError, TransportErrorKind},
@@ -77,7 +78,7 @@ impl HistoryWriter {
     pub(super) async fn projection_on_a_stream(&self) -> Option<String> {
         let follows = |record: ProjectionRecord| record.position.epoch != LOCAL_EPOCH;
         let mut stored = self.store.list(&self.scope).await.ok()?.into_iter();
-        stored.find(|one| ProjectionRecord::decode(&one.record).is_ok_and(follows)).map(|one| one.name)
+        stored.find(|one| ProjectionRecord::decode(one).is_ok_and(follows)).map(|one| one.name)
     }
 
     /// Durably stores events of the in-process bus.
@@ -119,9 +120,16 @@ impl HistoryWriter {
     }
 }
 
+/// Fails if a newer release wrote this row of the history.
+pub(super) fn check_format(row: &KeptEvent) -> Result<(), NewerFormat> {
+    StagedRow { id: row.id, bytes: row.bytes.clone() }.check_format("kept event")
+}
+
 /// Decodes a row of the history.
-pub(super) fn event_of(KeptEvent { position, id, stored, bytes, .. }: KeptEvent) -> Result<Incoming, String> {
-    let Outgoing { name, payload, envelope, .. } = StagedRow { id, bytes }.staged()?.message;
+pub(super) fn event_of(
+    &KeptEvent { position, id, stored, ref bytes, .. }: &KeptEvent,
+) -> Result<Incoming, String> {
+    let Outgoing { name, payload, envelope, .. } = StagedRow { id, bytes: bytes.clone() }.staged()?.message;
     let (position, stored) = (Some(position), Some(stored));
     Ok(Incoming { name: name.into(), payload, envelope, received: Instant::now(), position, stored })
 }

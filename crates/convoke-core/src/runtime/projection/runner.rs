@@ -45,7 +45,7 @@ impl Projection {
             };
             let turn = tokio::select! {
                 turn = node.claim_turn(&key, claim, Waiter::Stream) => turn,
-                () = self.follow() => return,
+                () = self.follow(&node) => return,
             };
             let Ok(Turn::Granted(grant)) = turn else {
                 node.pause(AWAY_PAUSE).await;
@@ -69,10 +69,15 @@ impl Projection {
     }
 
     /// Keeps reading the record that another node writes. Returns only after a permanent failure.
-    async fn follow(&self) {
+    async fn follow(&self, node: &NodeInner) {
         while self.failure.get().is_none() {
             if let Err(error) = self.load().await {
-                debug!(projection = self.name(), %error, "failed to read a projection's record; retrying");
+                match error.newer_format() {
+                    Some(newer) => node.newer_records.report(newer),
+                    None => {
+                        debug!(projection = self.name(), %error, "failed to read a projection's record; retrying")
+                    }
+                }
                 sleep(FOLLOW_UNREADY_EVERY).await;
             }
             let pause =

@@ -19,7 +19,8 @@ pub enum JobErrorKind {
     Unknown,
     /// The job has already finished.
     Finished,
-    /// The store or the broker is unavailable. A cancellation may or may not have been stored, so repeat it.
+    /// The store or the broker is unavailable, or a newer release wrote the job's records. A cancellation may or may not have
+    /// been stored, so repeat it.
     Unavailable,
     /// The node's idempotency store cannot read a claim without taking it.
     Unsupported,

@@ -6,7 +6,10 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{
-    backend::store::{StoreError, VersionedRecord},
+    backend::{
+        format::{RecordFormat, UnknownFields},
+        store::{RecordContent, StoreError, VersionedRecord},
+    },
     message::outcome::Fault,
     runtime::{context::Context, node::NodeInner},
 };
@@ -22,6 +25,12 @@ pub(in crate::workflow) struct JobRecord {
     /// Why the job was dead-lettered.
     pub(super) error: Option<String>,
     pub(in crate::workflow) is_cancelled: bool,
+    #[serde(flatten)]
+    unknown: UnknownFields,
+}
+
+impl RecordContent for JobRecord {
+    const FORMAT: RecordFormat = RecordFormat::new("job record", 1);
 }
 
 /// An open wait for one event type.
@@ -43,6 +52,7 @@ impl Default for JobRecord {
             waits: Vec::new(),
             error: None,
             is_cancelled: false,
+            unknown: UnknownFields::default(),
         }
     }
 }

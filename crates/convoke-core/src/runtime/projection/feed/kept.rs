@@ -7,7 +7,11 @@ use tracing::warn;
 use super::{BATCH_MAX, FedEvent, Feed, LOOK_EVERY, SHORT_ROUND, gap, replaced};
 use crate::{
     backend::projection::{HistoryPage, LOCAL_EPOCH, Place, ProjectionKey, ProjectionRecord},
-    runtime::projection::{KEEPER, Projection, history::event_of, writer::Halt},
+    runtime::projection::{
+        KEEPER, Projection,
+        history::{check_format, event_of},
+        writer::Halt,
+    },
 };
 
 /// The part of the stream of which the history has every event of some names.
@@ -82,7 +86,7 @@ impl Feed<'_> {
     async fn keeper(&self, name: &str) -> Result<Option<ProjectionRecord>, Halt> {
         let key = ProjectionKey::new(&self.projection.key.scope, format!("{KEEPER}{name}"));
         let stored = self.projection.store.load(&key).await?;
-        Ok(stored.map(|stored| ProjectionRecord::decode(&stored.record)).transpose()?)
+        Ok(stored.map(|stored| ProjectionRecord::decode(&stored)).transpose()?)
     }
 
     /// Returns `None` if one of the names is not kept, or if the projection writes the history itself.
@@ -111,14 +115,21 @@ impl Feed<'_> {
             .transport
             .event_retention()
             .map_or(Duration::MAX, |kept| kept.max(self.node.config.retention));
-        let fed = rows.map(|row| FedEvent {
-            place: row.position.into(),
-            is_from_stream: false,
+        let mut fed = Vec::new();
+        for row in rows {
+            let event = event_of(&row).map(Arc::new);
+            // It is no obstacle, which an operator could skip.
+            if event.is_err()
+                && let Err(newer) = check_format(&row)
+            {
+                self.node.newer_records.report(&newer);
+                return if fed.is_empty() { Err(Halt::Outage(newer.to_string())) } else { Ok(fed) };
+            }
             // The history holds each ID once, so only the stream can repeat an event, and only a recent one.
-            may_repeat: !is_local && !row.stored.elapsed().is_ok_and(|age| age > recent),
-            event: event_of(row).map(Arc::new),
-        });
-        Ok(fed.collect())
+            let may_repeat = !is_local && !row.stored.elapsed().is_ok_and(|age| age > recent);
+            fed.push(FedEvent { place: row.position.into(), is_from_stream: false, may_repeat, event });
+        }
+        Ok(fed)
     }
 
     /// Returns the next events of a node without a broker, whose bus appends them to the history.
