@@ -1,5 +1,6 @@
 //! Whether a server is one we can work with.
 
+mod layout;
 mod report;
 mod rights;
 mod server;
@@ -14,6 +15,8 @@ use crate::config::Config;
 use crate::error::Error;
 use crate::keys::StoreKeys;
 use crate::pool::{RedisOperation, WatchedConnection};
+pub(crate) use layout::LayoutWatch;
+use layout::OtherLayout;
 pub(crate) use rights::missing;
 use topology::of_servers;
 pub(crate) use writes::probe_writes;
@@ -82,12 +85,7 @@ async fn layout(
     let found: Option<String> = redis::FromRedisValue::from_redis_value(found).map_err(|error| {
         Error::unsupported(format!("redis: {} holds an unexpected value: {error}", keys.layout()))
     })?;
-    let ours = keys.layout_value();
-    Ok(found.filter(|found| *found != ours).map(|found| {
-        Finding::error("redis", format!("{} is `{found}`", keys.layout()))
-            .expected(format!("`{ours}`, from these settings"))
-            .remedy("use the same settings on all nodes, or another key_prefix")
-    }))
+    Ok(found.and_then(|found| OtherLayout::of(keys, &found)).map(|other| other.finding))
 }
 
 impl crate::connection::Connection {

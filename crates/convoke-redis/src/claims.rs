@@ -121,6 +121,7 @@ impl IdempotencyStore for Stores {
     fn ping(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
             self.vet().await?;
+            self.inner.layout.confirm().await?;
             // More than a PING: a user whose rights were taken away serves nothing.
             let missing = missing(&self.inner.link, &self.inner.keys).await?;
             if let Some(finding) = missing {
@@ -135,6 +136,7 @@ impl Stores {
     /// Claims a new key with one `SET` when its slot has a recent fence, and every other key with the script.
     async fn claim_record(&self, key: &ClaimKey, claim: Claim) -> Result<Claimed, StoreError> {
         let (began, mut stale_fence) = (Instant::now(), None);
+        self.inner.layout.confirm().await?;
         if let Some(recent) = self.inner.recent_fences.get(self.inner.keys.slot_of_claim(key)) {
             let set = self.set_nx_claim(key, claim, recent.fence);
             match self.inner.link.one_attempt(RedisOperation::Command(&set)).await {

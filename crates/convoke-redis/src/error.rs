@@ -1,6 +1,9 @@
 use std::fmt;
 
-use convoke_core::{BoxError, backend::store::StoreError};
+use convoke_core::{
+    BoxError,
+    backend::{format::RecordFormat, store::StoreError},
+};
 use redis::{ErrorKind as Redis, RedisError, ServerErrorKind as Server};
 
 /// An error from configuring or reaching Redis.
@@ -117,6 +120,11 @@ pub(crate) fn verdict(error: &RedisError) -> AnswerVerdict {
 
 /// The error of a call that is not repeated any more.
 pub(crate) fn store_error(error: RedisError) -> StoreError {
+    // `lua/claim_record.lua` raises this code with the key, and Redis appends the place in the script.
+    if let (Some("NEWERCLAIM"), Some(detail)) = (error.code(), error.detail()) {
+        let key = detail.rsplit_once(" script: ").map_or(detail, |(key, _)| key);
+        return RecordFormat::new("claim", 1).newer(key, None).into();
+    }
     match verdict(&error) {
         AnswerVerdict::Passing | AnswerVerdict::Demoted => StoreError::unavailable(error),
         AnswerVerdict::Unauthorized | AnswerVerdict::Lasting => StoreError::refused(error),

@@ -6,6 +6,9 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use crate::slot::Slot;
 
+/// The version of the keys' names and types.
+pub(crate) const LAYOUT_VERSION: u64 = 2;
+
 /// The keys under which the stores keep things. All keys of one record carry one hash tag, so they share a slot of a
 /// cluster.
 #[derive(Debug, Clone)]
@@ -105,7 +108,7 @@ impl StoreKeys {
 
     /// The value that stands there.
     pub(crate) fn layout_value(&self) -> String {
-        format!("2 partitions={}", self.slots.len())
+        format!("{LAYOUT_VERSION} partitions={}", self.slots.len())
     }
 
     /// The wake-up channel.

@@ -171,6 +171,7 @@ impl Stores {
         });
         let call = call.text(writes.iter().map(|commit| commit.len()).sum::<usize>());
         let call = writes.iter().fold(call, |call, commit| commit.add_parts(call, &keys));
+        self.inner.layout.confirm().await?;
         let script = RedisOperation::Script(&call);
         let reply = self.inner.link.repeated_with(Instant::now(), commit.extra_time(), script).await?;
         committed(ReplyParts::new(reply), slots)

@@ -11,7 +11,7 @@ use convoke_core::{
 use redis::Value;
 use tracing::warn;
 
-use crate::check::examine;
+use crate::check::{LayoutWatch, examine};
 use crate::config::Config;
 use crate::connection::Connection;
 use crate::error::{Error, ErrorKind};
@@ -31,6 +31,7 @@ pub struct Stores {
 pub(crate) struct RedisStoresInner {
     pub(crate) link: Arc<WatchedConnection>,
     pub(crate) keys: StoreKeys,
+    pub(crate) layout: Arc<LayoutWatch>,
     pub(crate) recent_fences: RecentFences,
     pub(crate) channel: String,
     pub(crate) waiters: Arc<RecordWaiters>,
@@ -80,6 +81,7 @@ impl Stores {
             (config.poll_interval, config.abandoned_retention.max(RETENTION_MIN));
         let checked = AtomicBool::new(false);
         let inner = RedisStoresInner {
+            layout: LayoutWatch::new(Arc::clone(&link), keys.clone()),
             link,
             keys,
             recent_fences: RecentFences::new(config.partitions),
@@ -142,6 +144,7 @@ impl Stores {
         for finding in findings.iter().filter(|finding| finding.severity > Severity::Fine) {
             warn!("{finding}");
         }
+        self.inner.layout.passed();
         self.inner.checked.store(true, Ordering::Release);
         Ok(())
     }
@@ -152,10 +155,12 @@ impl Stores {
 
     /// Runs one of our scripts. Each may run several times as well as once.
     pub(crate) async fn run(&self, call: ScriptCall<'_>) -> Result<ReplyParts, StoreError> {
+        self.inner.layout.confirm().await?;
         self.inner.link.repeated(RedisOperation::Script(&call)).await.map(ReplyParts::new)
     }
 
     pub(crate) async fn command(&self, cmd: &redis::Cmd) -> Result<Value, StoreError> {
+        self.inner.layout.confirm().await?;
         self.inner.link.repeated(RedisOperation::Command(cmd)).await
     }
 }

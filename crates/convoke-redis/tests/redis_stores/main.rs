@@ -5,6 +5,7 @@ mod application;
 mod cluster;
 mod faults;
 mod limits;
+mod other_releases;
 mod outbox;
 mod promises;
 mod readiness;
