@@ -1,7 +1,11 @@
 //! Whether a database is one that nodes can work with.
 use std::{sync::Arc, time::Duration};
 
-use convoke_core::{Profile, health::Finding};
+use convoke_core::{
+    Profile,
+    backend::format::{NewerFormat, RecordFormat},
+    health::Finding,
+};
 use sqlx::{Pool, SqlSafeStr as _};
 use tokio::time::timeout;
 
@@ -9,7 +13,8 @@ use crate::{
     Config, Error, Stores, database::SqlDatabase, error::no_response, stores::SqlStoresInner, url::check_pool,
 };
 
-/// The version of the tables that this library reads and writes.
+/// The version of the tables that this library reads and writes. A release raises it when it stops using something that a later
+/// step may remove or change.
 pub(crate) const SCHEMA_VERSION: i64 = 1;
 /// The longest time that all checks may take together.
 pub(crate) const CHECKS_TIMEOUT: Duration = Duration::from_secs(12);
@@ -90,17 +95,24 @@ fn judge_tables(about: &str, version: Option<i64>) -> Finding {
         }
         Some(version) => Finding::error(about, format!("Convoke's tables have version {version}"))
             .expected(SCHEMA_VERSION.to_string())
-            .remedy("update the tables or the program"),
+            .remedy(match newer_schema(version) {
+                Some(_) => "a newer release of Convoke has changed them incompatibly; upgrade this program",
+                None => "update the tables",
+            }),
         None => Finding::error(about, "Convoke's tables are missing from the database").remedy(format!(
             "call `Stores::migrate`, or apply what `convoke sql schema --database {about}` prints"
         )),
     }
 }
 
-/// The version of the tables. `None`: there are none.
-pub(crate) async fn stored_version<D: SqlDatabase>(
-    connection: &mut D::Connection,
-) -> Result<Option<i64>, sqlx::Error> {
+/// Returns an error if the oldest version that can run on the tables is newer than this library.
+pub(crate) fn newer_schema(oldest: i64) -> Option<NewerFormat> {
+    let format = RecordFormat::new("SQL schema", SCHEMA_VERSION.unsigned_abs());
+    format.check_version("convoke_schema", oldest.try_into().ok()?).err()
+}
+
+/// The oldest version that can run on the tables. `None`: there are none.
+async fn stored_version<D: SqlDatabase>(connection: &mut D::Connection) -> Result<Option<i64>, sqlx::Error> {
     match D::execute(connection, VERSION.into_sql_str()).await {
         Ok(rows) => Ok(rows.first().map(|row| row.number(0))),
         Err(sqlx::Error::Database(error)) if is_missing_table(&*error) => Ok(None),
@@ -108,6 +120,6 @@ pub(crate) async fn stored_version<D: SqlDatabase>(
     }
 }
 
-fn is_missing_table(error: &dyn sqlx::error::DatabaseError) -> bool {
+pub(crate) fn is_missing_table(error: &dyn sqlx::error::DatabaseError) -> bool {
     error.code().as_deref() == Some("42P01") || error.message().starts_with("no such table")
 }

@@ -49,6 +49,9 @@ pub(crate) async fn remove_expired<D: SqlDatabase>(stores: Weak<SqlStoresInner<D
         ticks.tick().await;
         let Some(inner) = stores.upgrade() else { return };
         let stores = Stores { inner };
+        if let Err(error) = stores.read_oldest_version().await {
+            debug!(%error, "failed to read the version of the tables");
+        }
         let applied = stores.require_projection_tables().await.is_ok().then_some(&REMOVE_APPLIED);
         for statement in REMOVE_EXPIRED.iter().chain(applied) {
             loop {

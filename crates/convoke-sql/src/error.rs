@@ -1,6 +1,9 @@
 use std::{borrow::Cow, fmt, io};
 
-use convoke_core::{BoxError, backend::store::StoreError};
+use convoke_core::{
+    BoxError,
+    backend::{format::NewerFormat, store::StoreError},
+};
 
 use crate::database::SqlDatabase;
 
@@ -169,6 +172,11 @@ pub(crate) fn unavailable(problem: &str) -> sqlx::Error {
     sqlx::Error::Io(io::Error::new(io::ErrorKind::TimedOut, problem))
 }
 
+/// Like [`unavailable`], for tables that a newer release has changed.
+pub(crate) fn outdated(newer: NewerFormat) -> sqlx::Error {
+    sqlx::Error::Io(io::Error::new(io::ErrorKind::TimedOut, newer))
+}
+
 /// The error for a statement that got no response in time.
 pub(crate) fn no_response<D: SqlDatabase>() -> sqlx::Error {
     if D::SHARED { unavailable(&format!("{NO_RESPONSE}; {POOLER_HINT}")) } else { unavailable(NO_RESPONSE) }
@@ -190,7 +198,7 @@ pub(crate) fn store_error(error: sqlx::Error) -> StoreError {
     match (cause(&error), error) {
         (ErrorCause::Refused, error) => StoreError::refused(error),
         (_, sqlx::Error::Io(error)) if error.kind() == io::ErrorKind::TimedOut => {
-            StoreError::unavailable(error)
+            error.downcast::<NewerFormat>().map_or_else(StoreError::unavailable, StoreError::from)
         }
         (_, error) => StoreError::unavailable(error),
     }

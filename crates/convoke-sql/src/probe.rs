@@ -1,17 +1,21 @@
 //! The health check: a synced write on a connection that no other work uses.
 //!
 //! One probe runs at a time, and its result is shared. Frequent health requests therefore cost at most two writes a second.
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicI64, Ordering},
+    time::Duration,
+};
 
-use convoke_core::backend::store::StoreError;
+use convoke_core::backend::{format::NewerFormat, store::StoreError};
 use tokio::{sync::watch, time::Instant};
 use uuid::Uuid;
 
 use crate::{
     Error, Stores,
+    check::{SCHEMA_VERSION, newer_schema},
     connection::within,
     database::{Durability, SqlDatabase, SqlValue},
-    error::unavailable,
+    error::{outdated, unavailable},
     lane::Access,
     statement::Statement,
 };
@@ -27,12 +31,15 @@ static WRITE: Statement = Statement::new(
     "INSERT INTO convoke_calls (call, keep_until) VALUES ($1, {now} + $2)
     ON CONFLICT (call) DO UPDATE SET keep_until = excluded.keep_until RETURNING keep_until",
 );
+static OLDEST_VERSION: Statement = Statement::new("SELECT version FROM convoke_schema WHERE id = 1");
 
 /// The health probe of one node's stores.
 pub(crate) struct Probe {
     /// The key of the row that it writes.
     row: Uuid,
     state: watch::Sender<ProbeState>,
+    /// The oldest version that can run on the tables, as it was last read.
+    oldest_version: AtomicI64,
 }
 
 #[derive(Default)]
@@ -46,20 +53,26 @@ struct ProbeState {
 
 impl Probe {
     pub(crate) fn new() -> Self {
-        Self { row: Uuid::now_v7(), state: watch::Sender::default() }
+        Self { row: Uuid::now_v7(), state: watch::Sender::default(), oldest_version: SCHEMA_VERSION.into() }
+    }
+
+    fn check_schema(&self) -> Result<(), NewerFormat> {
+        newer_schema(self.oldest_version.load(Ordering::Relaxed)).map_or(Ok(()), Err)
     }
 }
 
 impl<D: SqlDatabase> Stores<D> {
     /// Returns an error unless the database has passed its checks and has just stored a write.
     pub(crate) async fn probe(&self) -> Result<(), StoreError> {
-        self.problem().await.map_or(Ok(()), |problem| Err(StoreError::unavailable(problem)))
+        let problem = self.problem().await;
+        self.inner.probe.check_schema()?;
+        problem.map_or(Ok(()), |problem| Err(StoreError::unavailable(problem)))
     }
 
     /// Waits until the database has passed its checks. No statement may run before, because a pooler could mix statements up.
     pub(crate) async fn checked(&self) -> Result<(), sqlx::Error> {
         if self.inner.server.get().is_some() {
-            return Ok(());
+            return self.inner.probe.check_schema().map_err(outdated);
         }
         let problem = Box::pin(within::<D, _>(async { Ok(self.problem().await) })).await?;
         problem
@@ -99,7 +112,20 @@ impl<D: SqlDatabase> Stores<D> {
         });
     }
 
+    /// Reads whether a newer release has changed the tables incompatibly. If so, no further statement runs.
+    pub(crate) async fn read_oldest_version(&self) -> Result<(), sqlx::Error> {
+        if self.inner.server.get().is_some()
+            && let Some(row) =
+                self.inner.lanes.health.run(Access::Read, None, &OLDEST_VERSION, &[]).await?.first()
+        {
+            self.inner.probe.oldest_version.store(row.number(0), Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
     async fn write_probe(&self) -> Result<(), sqlx::Error> {
+        self.read_oldest_version().await?;
+        self.inner.probe.check_schema().map_err(outdated)?;
         let values = [SqlValue::Bytes(self.inner.probe.row.as_bytes()), SqlValue::millis(RETENTION)];
         self.inner.lanes.health.run(Access::Write(Durability::Synced), None, &WRITE, &values).await.map(drop)
     }

@@ -13,11 +13,10 @@ use crate::{
     Error,
     database::{SqlDatabase, SqlValue},
     error::{code_of, no_response},
+    migrate::lock_wait::{take_lock, until_unlocked},
     statement::Statement,
 };
 
-/// The longest time that one migration may take, including the wait for another node that is applying it.
-const MIGRATION_TIMEOUT: Duration = Duration::from_secs(600);
 /// The longest time that reading the list of applied migrations may take.
 const LIST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Makes Postgres release the lock of a node that froze during a migration.
@@ -53,6 +52,9 @@ pub struct Migration {
 
 impl Migration {
     /// Creates a migration from one or more statements. They run in one transaction, so they must not begin or end one.
+    ///
+    /// On Postgres, a statement waits 500 ms for a lock, so that it does not hold up running nodes. The transaction is then
+    /// rolled back and tried again, for up to 10 minutes.
     #[must_use]
     pub const fn new(name: &'static str, sql: &'static str) -> Self {
         Self { name, sql }
@@ -78,9 +80,9 @@ where
         if is_applied(pool, service, migration).await? {
             continue;
         }
-        let applied = timeout(MIGRATION_TIMEOUT, apply_one(pool, service, migration)).await;
+        let applied = until_unlocked::<D, _, _>(migration.name, || apply_one(pool, service, migration)).await;
         let failed = |error| Error::of(&format!("failed to apply the migration `{}`", migration.name), error);
-        if applied.unwrap_or_else(|_| Err(no_response::<D>())).map_err(failed)? {
+        if applied.map_err(failed)? {
             info!(migration = migration.name, "applied a migration");
         } else {
             // Another node was faster. Its text must be the same as ours.
@@ -122,7 +124,7 @@ where
     let begin = if D::ONE_WRITER { "BEGIN IMMEDIATE" } else { "BEGIN" }.into_sql_str();
     let mut transaction = pool.begin_with(begin).await?;
     let idle = if D::SHARED { IDLE_TIMEOUT } else { "" };
-    let lock = [D::DIALECT.plain_isolation, idle, D::DIALECT.schema_lock, CREATE_TABLE].concat();
+    let lock = [&take_lock::<D>(), idle, CREATE_TABLE].concat();
     D::execute(&mut transaction, AssertSqlSafe(lock).into_sql_str()).await?;
     let checksum = migration.checksum();
     let values = [SqlValue::Text(service), SqlValue::Text(migration.name), SqlValue::Text(&checksum)];

@@ -46,9 +46,7 @@ impl<D: SqlDatabase> Stores<D> {
 }
 
 /// Returns the version of the tables, or `None` if they are missing. Convoke's other tables must exist.
-pub(crate) async fn stored_version<D: SqlDatabase>(
-    connection: &mut D::Connection,
-) -> Result<Option<i64>, sqlx::Error> {
+async fn stored_version<D: SqlDatabase>(connection: &mut D::Connection) -> Result<Option<i64>, sqlx::Error> {
     let rows = D::execute(connection, STORED_VERSION.text(&D::DIALECT).into_sql_str()).await?;
     Ok(rows.first().map(|row| row.number(0)))
 }
@@ -57,8 +55,8 @@ fn problem<D: SqlDatabase>(version: Option<i64>) -> Option<String> {
     match version {
         Some(VERSION) => None,
         Some(version) => Some(format!(
-            "the tables for projections have version {version}, and this program needs version {VERSION}: update the tables or \
-             the program"
+            "a newer release of Convoke has changed the tables for projections to version {version}, and this program needs \
+             version {VERSION}: upgrade this program"
         )),
         None => Some(format!(
             "the tables for projections are missing: to use projections, call `Stores::migrate` as a user who may create \

@@ -8,5 +8,6 @@ mod order;
 mod pooler;
 mod projections;
 mod promises;
+mod schema_steps;
 mod slowness;
 mod support;
