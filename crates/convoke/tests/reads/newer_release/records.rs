@@ -161,8 +161,9 @@ async fn a_newer_row_of_the_history_cannot_be_skipped(lab: Lab) {
         .await;
     let node = lab.start_unready(v1("n1")).await;
     reports_newer(&node, "kept event").await;
+    lab.has_fold("v1", Fold::of(1..2)).await;
+    reports(&node, "it cannot continue").await;
     assert_eq!(node.mediator().projections().unwrap().skip("sums.v1").await.unwrap(), None);
-    assert_eq!(lab.tables.fold("v1").await.unwrap(), Fold::of(1..2));
 }
 on_stores!(a_newer_row_of_the_history_cannot_be_skipped: sqlite);
 
