@@ -53,11 +53,7 @@ async fn migrate_servers(
         nats.copy(progress).await?;
     }
     if let Some(redis) = &mut redis {
-        let foreign = match &nats {
-            Some(nats) => Some(nats.foreign_ids().await?),
-            None => None,
-        };
-        redis.copy(foreign.as_ref(), progress).await?;
+        redis.copy(nats.as_ref(), progress).await?;
         redis.finish(progress).await?;
     }
     match old_nats {

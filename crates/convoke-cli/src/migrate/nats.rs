@@ -7,6 +7,7 @@ mod consumers;
 mod foreign_ids;
 mod parked;
 mod parked_keys;
+mod positions;
 mod running_nodes;
 mod server;
 
@@ -21,6 +22,7 @@ use crate::{
 };
 pub(super) use foreign_ids::ForeignIds;
 use parked::ParkedPlan;
+pub(super) use positions::NodePositions;
 use server::{Server, Stream};
 
 /// The stream metadata that is set first and removed last. Nodes do not start while it is there.
@@ -75,6 +77,10 @@ impl NatsMigration {
         ForeignIds::of(&self.namespace).await
     }
 
+    pub(super) async fn node_positions(&self) -> Result<NodePositions, CommandFailure> {
+        NodePositions::of(&self.namespace).await
+    }
+
     /// Keeps the nodes of every release from starting.
     pub(super) async fn lock(&self, progress: &mut Progress) -> Result<(), CommandFailure> {
         let namespace = &self.namespace;
@@ -98,7 +104,7 @@ impl NatsMigration {
     pub(super) async fn copy(&self, progress: &mut Progress) -> Result<(), CommandFailure> {
         let namespace = &self.namespace;
         advisories::copy(namespace, progress).await?;
-        buckets::copy_checkpoints(namespace, progress).await?;
+        buckets::copy_checkpoints(namespace, &self.node_positions().await?, progress).await?;
         buckets::copy_claims(namespace, &self.foreign_ids().await?, progress).await?;
         buckets::copy_groups(namespace, progress).await?;
         consumers::convert(namespace, self.ack_wait, progress).await?;

@@ -17,7 +17,10 @@ use std::time::Duration;
 use convoke_redis::{Config, Connection, LuaScript, cmd};
 use uuid::Uuid;
 
-use super::{nats::ForeignIds, progress::Progress};
+use super::{
+    nats::{NatsMigration, NodePositions},
+    progress::Progress,
+};
 use crate::CommandFailure;
 use keyspace::{Keyspace, failed};
 
@@ -118,15 +121,19 @@ impl RedisMigration {
     /// Converts claims and checkpoints, and writes the new outboxes next to the old ones.
     pub(super) async fn copy(
         &self,
-        foreign: Option<&ForeignIds<'_>>,
+        nats: Option<&NatsMigration>,
         progress: &mut Progress,
     ) -> Result<(), CommandFailure> {
         if self.is_switching {
             return Ok(());
         }
+        let (foreign, positions) = match nats {
+            Some(nats) => (Some(nats.foreign_ids().await?), nats.node_positions().await?),
+            None => (None, NodePositions::default()),
+        };
         outbox::stage(&self.keyspace, &self.run, progress).await?;
-        records::convert_claims(&self.keyspace, self.abandoned_retention, foreign, progress).await?;
-        records::rename_checkpoints(&self.keyspace, progress).await
+        records::convert_claims(&self.keyspace, self.abandoned_retention, foreign.as_ref(), progress).await?;
+        records::rename_checkpoints(&self.keyspace, &positions, progress).await
     }
 
     /// Replaces the old outboxes, and lets nodes start.

@@ -10,17 +10,20 @@ use serde_json::json;
 use uuid::Uuid;
 
 use super::{
-    ForeignIds, Namespace,
+    ForeignIds, Namespace, NodePositions,
     server::{Stream, TTL, header},
 };
 use crate::{CommandFailure, migrate::progress::Progress};
 
+/// The version, writer and replaced revision that precede a checkpoint.
+const CHECKPOINT_HEAD_BYTES: usize = 1 + 16 + 8;
 /// The beginning of a claim whose handler is running: an array of nine, version 1, state 0.
 const RUNNING_CLAIM: [u8; 3] = [0x99, 1, 0];
 
-/// Copies `_MARKS` to `_INBOX`. The records are the same.
+/// Copies `_MARKS` to `_INBOX`.
 pub(super) async fn copy_checkpoints(
     namespace: &Namespace,
+    positions: &NodePositions,
     progress: &mut Progress,
 ) -> Result<(), CommandFailure> {
     let Some(marks) = namespace.bucket("MARKS").await? else { return Ok(()) };
@@ -32,8 +35,12 @@ pub(super) async fn copy_checkpoints(
     let (prefix, mut pages) = (namespace.record("MARKS", ""), server.pages(&marks, ">"));
     while let Some(page) = pages.next().await? {
         let copies = page.iter().filter(|mark| !mark.payload.is_empty()).filter_map(|mark| {
-            let subject = namespace.record("INBOX", mark.subject.strip_prefix(&prefix)?);
-            Some(server.put_new(subject, HeaderMap::new(), mark.payload.clone()))
+            let name = mark.subject.strip_prefix(&prefix)?;
+            let extended = mark.payload.split_at_checked(CHECKPOINT_HEAD_BYTES).and_then(|(head, record)| {
+                Some([head, &positions.added_to(&name.replace('/', ":"), record)?[..]].concat())
+            });
+            let payload = extended.map_or_else(|| mark.payload.clone(), Bytes::from);
+            Some(server.put_new(namespace.record("INBOX", name), HeaderMap::new(), payload))
         });
         progress.advance(try_join_all(copies).await?.len() as u64);
     }

@@ -1,6 +1,6 @@
 //! Converts consumers. Those of groups and jobs keep their names, and with them their positions.
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeSet, HashMap},
     time::{Duration, SystemTime},
 };
 
@@ -84,6 +84,21 @@ pub(super) async fn remove_old(namespace: &Namespace, progress: &mut Progress) -
     Ok(())
 }
 
+/// The first unacknowledged event of each node, by the scope of its checkpoint.
+pub(super) async fn positions_of_nodes(
+    namespace: &Namespace,
+    events: &Stream,
+) -> Result<HashMap<String, u64>, CommandFailure> {
+    let mut positions = HashMap::new();
+    for consumer in list(namespace, events.name()).await? {
+        let Some((service, node)) = consumer.service_and_node() else { continue };
+        let next = consumer.first_unacknowledged(namespace, events).await?;
+        let position = positions.entry(format!("{}:{service}:{node}", namespace.name)).or_insert(next);
+        *position = next.min(*position);
+    }
+    Ok(positions)
+}
+
 /// Lists Convoke's durable consumers of a stream. Other programs may have consumers there too.
 async fn list(namespace: &Namespace, stream: &str) -> Result<Vec<Consumer>, CommandFailure> {
     #[derive(Deserialize)]
@@ -129,8 +144,14 @@ impl Consumer {
 
     /// Returns `true` for `<service>__<node>`, which format 2 calls `<service>__<node>=<generation>`.
     fn is_old_node(&self) -> bool {
-        self.name.split_once("__").is_some_and(|(_, node)| !node.contains("__") && !node.contains('='))
-            && self.config["inactive_threshold"].as_u64().is_some_and(|nanos| nanos > 0)
+        self.service_and_node().is_some() && !self.name.contains('=')
+    }
+
+    /// The owner of a node's consumer of events, in either format.
+    fn service_and_node(&self) -> Option<(&str, &str)> {
+        let (service, node) = self.name.split('=').next()?.split_once("__")?;
+        let expires = self.config["inactive_threshold"].as_u64().is_some_and(|nanos| nanos > 0);
+        (expires && !node.contains("__")).then_some((service, node))
     }
 
     fn warn_if_unacknowledged(&self, progress: &mut Progress) {

@@ -8,12 +8,14 @@ use uuid::Uuid;
 use super::keyspace::{Key, Keyspace};
 use crate::{
     CommandFailure,
-    migrate::{nats::ForeignIds, progress::Progress},
+    migrate::{
+        nats::{ForeignIds, NodePositions},
+        progress::Progress,
+    },
 };
 
-const RENAME_CHECKPOINT: &str = "\
-    if redis.call('TYPE', KEYS[1]).ok ~= 'hash' or redis.call('HEXISTS', KEYS[1], 'record') == 0 then return 0 end \
-    if ARGV[1] ~= 'dry' then redis.call('RENAME', KEYS[1], KEYS[2]) end \
+const RENAME_CHECKPOINT: &str = "if redis.call('EXISTS', KEYS[1]) == 0 then return 0 end \
+    if ARGV[1] ~= 'dry' then redis.call('HSET', KEYS[1], 'record', ARGV[2]) redis.call('RENAME', KEYS[1], KEYS[2]) end \
     return 1";
 
 pub(super) async fn convert_claims(
@@ -69,14 +71,19 @@ fn scope_and_id(text: &str) -> Option<(&str, Uuid)> {
 
 pub(super) async fn rename_checkpoints(
     keyspace: &Keyspace,
+    positions: &NodePositions,
     progress: &mut Progress,
 ) -> Result<(), CommandFailure> {
     progress.step("Redis: rename checkpoints");
-    let (script, mut scan) = (LuaScript::new(RENAME_CHECKPOINT), keyspace.scan("mark", None));
+    let (script, mut scan) = (LuaScript::new(RENAME_CHECKPOINT), keyspace.scan("mark", Some("hash")));
     while let Some(page) = scan.next().await? {
         for mark in page {
-            let inbox = keyspace.key(mark.slot, "inbox", &mark.rest);
-            progress.advance(keyspace.invoke(&script, &[&mark.name, &inbox], &[mode(progress)]).await?);
+            let record: Option<Vec<u8>> = keyspace.query(cmd("HGET").arg(&mark.name).arg("record")).await?;
+            let Some(record) = record else { continue };
+            let record = positions.added_to(&mark.rest, &record).unwrap_or(record);
+            let (inbox, arguments) =
+                (keyspace.key(mark.slot, "inbox", &mark.rest), [mode(progress), &record[..]]);
+            progress.advance(keyspace.invoke(&script, &[&mark.name, &inbox], &arguments).await?);
         }
     }
     Ok(())
