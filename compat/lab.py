@@ -10,6 +10,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import tarfile
 import tempfile
 import time
 from collections.abc import Callable
@@ -20,6 +21,7 @@ from urllib.parse import urlsplit
 T = TypeVar("T")
 Body = dict[str, Any] | bytes | None
 Headers = dict[str, str] | None
+Migration = Callable[["Lab", list[str]], None]
 Response = tuple[int, http.client.HTTPMessage, bytes]
 
 HERE = Path(__file__).resolve().parent
@@ -139,6 +141,9 @@ class Lab:
         self.nats_url = f"nats://{self.address('nats')}"
         self.redis_url = f"redis://{self.address('redis')}"
         self.postgres_url = f"postgres://compat@{self.address('postgres')}/postgres"
+        self.namespace = "convoke"
+        # Converts data in format 1 before the nodes start. It gets the arguments of `convoke migrate`.
+        self.migration: Migration | None = None
 
     def __enter__(self) -> Lab:
         return self
@@ -150,6 +155,13 @@ class Lab:
             print(f"     kept {self.root}")
         else:
             shutil.rmtree(self.root)
+
+    def extract(self, data_set: Path) -> None:
+        """Unpacks the data set whose responses are in this file."""
+        with tarfile.open(data_set.with_suffix(".tar.gz")) as archive:
+            archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.4 and later
+            archive.extractall(self.root)
+        self.namespace = json.loads(data_set.read_text()).get("namespace", self.namespace)
 
     def port(self, name: str) -> int:
         """The port of a listener. A new listener gets a free port."""
@@ -251,15 +263,21 @@ class Lab:
         self.nats()
         if store in ("redis", "postgres"):
             {"redis": self.redis, "postgres": self.postgres}[store]()
+        self.migrate("--nats", self.nats_url, *(["--redis", self.redis_url] if store == "redis" else []))
+
+    def migrate(self, *arguments: str) -> None:
+        if self.migration:
+            self.migration(self, [*arguments, "--namespace", self.namespace])
 
     def convoke(self, *arguments: str) -> Any:
         """Runs the `convoke` command with the keeper's configuration."""
-        return json.loads(self.output(program("convoke"), *arguments, "--output", "json", NATS_URL=self.nats_url, CONVOKE_CONFIG="keeper.toml"))
+        arguments += ("--namespace", self.namespace, "--output", "json")
+        return json.loads(self.output(program("convoke"), *arguments, NATS_URL=self.nats_url, CONVOKE_CONFIG="keeper.toml"))
 
     def keeper(self, n: int, store: str, **variables: str) -> None:
         (self.root / "keeper.toml").write_text(KEEPER_CONFIG)
         variables |= {"redis": {"REDIS_URL": self.redis_url}, "postgres": {"KEEPER_DATABASE": self.postgres_url}}.get(store, {})
-        variables |= {"CONVOKE_CONFIG": "keeper.toml", "CONVOKE_NODE": f"k{n}", "NATS_URL": self.nats_url}
+        variables |= {"CONVOKE_CONFIG": "keeper.toml", "CONVOKE_NODE": f"k{n}", "NATS_URL": self.nats_url, "CONVOKE_NAMESPACE": self.namespace}
         variables["CONVOKE_LISTEN"] = f"127.0.0.1:{self.http(n)}"
         self.start(f"k{n}", self.http(n), program("compat-keeper"), env=variables)
         self.ask(n, "GET", "/readyz")
@@ -284,6 +302,8 @@ class Lab:
             if store != "cluster":
                 self.servers(store)
             for n in nodes:
+                if store == "cluster":
+                    self.migrate("--raft", f"data/raft/n{n}")
                 self.start(f"n{n}", self.http(n), orders, "node", "--node", f"n{n}", "--listen", f"127.0.0.1:{self.http(n)}", "--drain-delay", "0s", *flags)
         for n in nodes:
             self.ask(n, "GET", "/readyz")
@@ -292,6 +312,7 @@ class Lab:
     def three_nodes(self) -> None:
         members = ", ".join(f'{{ id = {n}, address = "127.0.0.1:{self.raft(n)}", role = 1, status = 2 }}' for n in NODES)
         for n in NODES:
+            self.migrate("--raft", f"data/n{n}")
             (self.root / f"n{n}.toml").write_text(
                 f'[cluster]\nnode_id = {n}\nlisten_address = "127.0.0.1:{self.raft(n)}"\ninitial_cluster = [{members}]\n'
                 'preset = "wan"\nsnapshot_every = 40\n')

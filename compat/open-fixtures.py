@@ -3,21 +3,24 @@
 
 Usage: open-fixtures.py [SET..]
 
+The data of release f89cd0b is in storage format 1, so `convoke migrate` converts it first.
+
 NATS expires some records after a time that the programs cannot configure. Those are checked only until then, and the last line
 names the checks that were skipped.
 """
 import hashlib
 import json
 import sys
-import tarfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from lab import FIXTURES, NODES, RAFT_SETS, Broken, Lab, expect
+from lab import FIXTURES, NODES, RAFT_SETS, Broken, Lab, Migration, expect, program
 
 Expected = dict[str, Any]
+
+FORMAT_1 = "f89cd0b"
 
 expired: set[str] = set()
 
@@ -87,6 +90,38 @@ def keeper(lab: Lab, expected: Expected, store: str) -> None:
     expect("events on the node that was down", sorted(lab.runs(2, "node")), missed)
 
 
+def format_1_keeper(lab: Lab, expected: Expected, store: str) -> None:
+    def runs(n: int, beginning: str, count: int) -> list[str]:
+        lab.until(f"{count} runs of {beginning} on k{n}", lambda: len(lab.runs(n, beginning)) >= count)
+        return [" ".join(run.split()[1:3]) for run in lab.runs(n, beginning)]
+
+    outbox = [f"outbox {amount}" for amount in range(8, 14) if store == "redis"]
+    lab.servers(store)
+    lab.keeper(1, store)
+    for key, deposit in expected["deposits"].items():
+        expect(f"the reply for {key}", lab.json(1, "POST", f"/deposit/{key}", deposit["body"]), deposit["answer"] | {"replayed": True})
+    expect("a key with a different payload is rejected", "error" in lab.json(1, "POST", "/deposit/first", {"account": "b", "amount": 1}), True)
+    expect("cancelling a command that is not due", lab.json(1, "POST", f"/cancel/{expected['far']}"), True)
+    expect("the outbox's events, in order", runs(1, "audit outbox", len(outbox)), outbox)
+
+    lab.json(1, "POST", "/deposit/later", {"account": "broken", "amount": 20})
+    lab.until("the dead letter of the advisory", lambda: len(lab.convoke("dead", "list")["letters"]) == 2)
+    lab.until("a group that has settled its events", lambda: lab.convoke("group", "status")["groups"][0]["waiting"] == 0)
+    expect("events of the blocked key before the replay", lab.runs(1, "audit broken"), [])
+    lab.convoke("dead", "replay", "--yes")
+    broken = ["broken 3", "broken 4", "broken 5", "broken 20"]
+    expect("the dead letter and the events parked behind it", runs(1, "audit broken", 4), broken)
+    expect("reminders", runs(1, "remind", 1), ["soon"])
+    # Nothing runs twice.
+    expect("commands that ran", lab.runs(1, "deposit"), ["deposit broken 20"])
+    expect("events on the node", sorted(runs(1, "node", 1 + len(outbox))), sorted(["broken 20", *outbox]))
+    expect("events in the group", sorted(runs(1, "audit", 0)), sorted(broken + outbox))
+
+    lab.keeper(2, store)
+    missed = sorted(["a 2", *broken, "b 6", "foreign 7", *outbox])
+    expect("events on the node that was down", sorted(runs(2, "node", len(missed))), missed)
+
+
 def three_nodes(lab: Lab, expected: Expected) -> None:
     lab.three_nodes()
     for n in NODES:
@@ -121,15 +156,18 @@ def file_store(lab: Lab, expected: Expected) -> None:
     same_paths(lab, expected, "/data/files")
 
 
-def check(path: Path) -> None:
+def migrate(lab: Lab, arguments: list[str]) -> None:
+    lab.output(program("convoke"), "migrate", *arguments)
+
+
+def check(path: Path, migration: Migration = migrate) -> None:
     kind, _, store = path.stem.partition("-")
-    expected = json.loads(path.read_text())
+    expected, is_format_1 = json.loads(path.read_text()), path.parent.name == FORMAT_1
     with Lab(path.stem) as lab:
-        with tarfile.open(path.with_suffix(".tar.gz")) as archive:
-            archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.4 and later
-            archive.extractall(lab.root)
+        lab.extract(path)
+        lab.migration = migration if is_format_1 else None
         if kind in ("orders", "keeper"):
-            {"orders": orders, "keeper": keeper}[kind](lab, expected, store)
+            {"orders": orders, "keeper": format_1_keeper if is_format_1 else keeper}[kind](lab, expected, store)
         else:
             {"three-nodes": three_nodes, "mini-cloud": mini_cloud, "file-store": file_store}[path.stem](lab, expected)
 
