@@ -7,9 +7,12 @@ mod dead;
 mod describe;
 mod doctor;
 mod doctor_accept;
+mod formats;
 mod group;
 mod jobs;
 mod messages;
+#[cfg(unix)]
+mod migrate_raft;
 mod nodes;
 mod outbox;
 mod projection;
