@@ -8,6 +8,9 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use crate::{CommandFailure, Exit};
 
+#[doc(hidden)]
+pub use crate::old_names::bulk::*;
+
 /// Errors that are kept to be told; the others are counted.
 const ERRORS_TOLD_MAX: usize = 10;
 

@@ -15,6 +15,9 @@ use tokio::{io::AsyncReadExt as _, process::Command, time::timeout};
 
 use crate::{CommandFailure, cli::DescriptionSource};
 
+#[doc(hidden)]
+pub use crate::old_names::describe::*;
+
 /// The largest description that is read.
 pub const DESCRIPTION_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// How long a service's program may take to describe itself.

@@ -14,6 +14,9 @@ use crate::{
     settings::{self, Settings},
 };
 
+#[doc(hidden)]
+pub use crate::old_names::doctor::*;
+
 /// A terminal of the usual width.
 const WIDTH: usize = 80;
 /// The finding that NATS has no room for the buckets of its stores.

@@ -34,6 +34,7 @@ mod jobs;
 pub mod messages;
 mod migrate;
 pub mod nodes;
+mod old_names;
 pub mod outbox;
 mod print;
 mod projection;
@@ -50,6 +51,9 @@ use cli::{
     TailFlags,
 };
 pub use failure::CommandFailure;
+#[doc(hidden)]
+#[expect(deprecated, reason = "re-exports the deprecated name")]
+pub use old_names::Failure;
 use print::Printer;
 use settings::Settings;
 

@@ -19,6 +19,9 @@ use crate::{
     settings::Settings,
 };
 
+#[doc(hidden)]
+pub use crate::old_names::outbox::*;
+
 /// The maximum number of messages that one command retries.
 pub const RETRIES_MAX: usize = 100_000;
 /// Most of one page.
@@ -39,6 +42,8 @@ pub struct RowPage {
     pub waiting: u64,
     /// The total number of quarantined messages.
     pub set_aside: u64,
+    /// The earlier name of `set_aside`, which scripts may still read.
+    parked: u64,
     /// The messages of this page.
     pub rows: Vec<ShownRow>,
     /// The value of `--after` for the next page, or `None` on the last page.
@@ -97,6 +102,7 @@ impl ServiceOutbox {
         Ok(RowPage {
             waiting,
             set_aside,
+            parked: set_aside,
             rows: page.rows.iter().map(ShownRow::of).collect(),
             next: page.next,
         })

@@ -1,6 +1,11 @@
 use std::fmt;
 
-use convoke_core::{codec::ShownPayload, dead_letter::StoredDeadLetter};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use convoke_core::{
+    backend::transport::Payload,
+    codec::{Codec, ShownPayload},
+    dead_letter::StoredDeadLetter,
+};
 use jiff::Timestamp;
 use serde::Serialize;
 
@@ -18,6 +23,8 @@ pub struct ShownLetter {
     pub number: u64,
     /// The time at which the dead letter was stored.
     pub dead_lettered_at: Timestamp,
+    /// The earlier name of `dead_lettered_at`, which scripts may still read.
+    buried_at: Timestamp,
     /// The service whose handler failed.
     pub service: String,
     /// The message's wire name.
@@ -45,6 +52,9 @@ pub struct ShownLetter {
     /// The payload, if it was requested.
     #[serde(flatten)]
     pub payload: Option<ShownPayload>,
+    /// The stored bytes, if `payload` shows them in a converted form.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload_base64: Option<String>,
 }
 
 /// One page of dead letters, oldest first.
@@ -61,9 +71,11 @@ impl ShownLetter {
     pub(super) fn without_payload(letter: &StoredDeadLetter) -> Self {
         let dead = &letter.letter;
         let envelope = &dead.message.envelope;
+        let dead_lettered_at = Timestamp::try_from(letter.dead_lettered_at).unwrap_or_default();
         Self {
             number: letter.number,
-            dead_lettered_at: Timestamp::try_from(letter.dead_lettered_at).unwrap_or_default(),
+            dead_lettered_at,
+            buried_at: dead_lettered_at,
             service: letter.service.clone(),
             name: dead.message.name.to_string(),
             handler: dead.handler.clone(),
@@ -76,19 +88,34 @@ impl ShownLetter {
             traceparent: None,
             headers: Vec::new(),
             payload: None,
+            payload_base64: None,
         }
     }
 
     pub(super) fn with_payload(letter: &StoredDeadLetter) -> Self {
         let envelope = &letter.letter.message.envelope;
         let own = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
+        let stored = &letter.letter.message.payload;
+        let payload = ShownPayload::of(stored);
+        // The other variant writes `payload_base64` itself.
+        let is_decoded = matches!(payload, Some(ShownPayload::Payload(_)));
         Self {
             traceparent: envelope.traceparent.as_ref().map(ToString::to_string),
             headers: envelope.headers.iter().map(own).collect(),
-            payload: ShownPayload::of(&letter.letter.message.payload),
+            payload,
+            payload_base64: is_decoded.then(|| base64_unless_json(stored)).flatten(),
             ..Self::without_payload(letter)
         }
     }
+}
+
+/// Encodes a payload that JSON cannot represent as it is, such as one with a binary UUID.
+fn base64_unless_json(payload: &Payload) -> Option<String> {
+    let (codec, bytes) = payload.encoded(Codec::default()).ok()?;
+    // `Codec::decode` would convert binary UUIDs to strings.
+    let is_binary =
+        codec == Codec::MessagePack && rmp_serde::from_slice::<serde_json::Value>(&bytes).is_err();
+    is_binary.then(|| STANDARD.encode(&bytes))
 }
 
 /// To the second: people compare it with a clock.

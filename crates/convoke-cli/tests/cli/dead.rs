@@ -128,6 +128,10 @@ async fn letters_are_listed_in_pages_and_shown_whole() {
     let letter = world.json(&["show", "4"]);
     assert_eq!((&letter["payload"]["order"], &letter["target"]), (&3.into(), &"node.n1".into()));
     assert_eq!(letter["errors"][1], "no water");
+    for letter in [&letter, &world.json(&["list"])["letters"][0]] {
+        assert!(letter["buried_at"].is_string() && letter["buried_at"] == letter["dead_lettered_at"]);
+        assert_eq!(letter.get("payload_base64"), None);
+    }
     world.convoke(&["show", "4"]).ended(0).said(&["because", "no water", "\"order\": 3"]);
     for output in ["text", "json"] {
         world.convoke(&["list", "--output", output]).ended(0).harmless();
@@ -148,7 +152,10 @@ async fn a_message_with_ids_is_shown_as_json() {
     let order = OrderPlaced { order_id: Uuid::now_v7(), total: "999.90" };
     world.dead_letter_of("Mailer::tell", Codec::MessagePack, &order).await;
     let shown = json!({ "order_id": order.order_id.to_string(), "total": "999.90" });
-    assert_eq!(world.json(&["show", "1"])["payload"], shown);
+    let letter = world.json(&["show", "1"]);
+    assert_eq!(letter["payload"], shown);
+    let stored = Codec::MessagePack.encode(&order).expect("it is plain data");
+    assert_eq!(letter["payload_base64"], base64::Engine::encode(&base64::prelude::BASE64_STANDARD, stored));
     world.convoke(&["show", "1"]).ended(0).said(&[&format!("{shown:#}")]);
 }
 

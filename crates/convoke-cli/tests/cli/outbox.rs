@@ -87,6 +87,7 @@ async fn what_was_put_aside_is_listed_and_waits_again(stores: &dyn OutboxStore, 
         let mut asked = vec!["list", "--limit", "3", "--output", "json"];
         asked.extend(after.iter().flat_map(|after| ["--after", after.as_str()]));
         let page = outbox(server, &asked).ended(0).json();
+        assert_eq!([&page["set_aside"], &page["parked"]], [7, 7]);
         let rows = page["rows"].as_array().expect("a list");
         places.extend(rows.iter().map(|row| row["place"].as_str().expect("text").to_owned()));
         let Some(next) = page["next"].as_str() else { break };
