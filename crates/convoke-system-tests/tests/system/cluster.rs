@@ -9,3 +9,4 @@ mod roles;
 mod rolling;
 mod stop;
 mod tls;
+mod upgrade;

@@ -1,5 +1,9 @@
 //! `orders node` as a process, and a caller of it.
-use std::{process::ExitStatus, time::Duration};
+use std::{
+    path::Path,
+    process::{Command, ExitStatus},
+    time::Duration,
+};
 
 use convoke_testing::{
     TestProgram, eventually_within,
@@ -36,11 +40,15 @@ pub(crate) struct Ended {
 }
 
 fn launch(arguments: &[String]) -> TestProgram {
+    launch_with(crate::faults::program, arguments)
+}
+
+fn launch_with(program: impl FnOnce(&[String]) -> Command, arguments: &[String]) -> TestProgram {
     let mut arguments = arguments.to_vec();
     if !arguments.iter().any(|argument| argument == "--listen") {
         arguments.extend(["--listen".to_owned(), "127.0.0.1:0".to_owned()]);
     }
-    let mut program = crate::faults::program(&arguments);
+    let mut program = program(&arguments);
     program.env_remove("NATS_URL").env_remove("REDIS_URL").env_remove("DATABASE_URL");
     TestProgram::start(program)
 }
@@ -51,8 +59,22 @@ impl Node {
         Self::start_with(arguments.iter().map(|&argument| argument.to_owned()).collect()).await
     }
 
+    /// Starts the `orders` in a release's folder of programs. [`start_again`](Self::start_again) starts the current one.
+    pub(crate) async fn start_release(programs: &Path, arguments: &[&str]) -> Self {
+        let arguments: Vec<_> = arguments.iter().map(|&argument| argument.to_owned()).collect();
+        let program = |arguments: &[String]| {
+            let mut program = Command::new(programs.join("orders"));
+            program.arg("node").args(arguments);
+            program
+        };
+        Self::listening(launch_with(program, &arguments), arguments).await
+    }
+
     async fn start_with(arguments: Vec<String>) -> Self {
-        let program = launch(&arguments);
+        Self::listening(launch(&arguments), arguments).await
+    }
+
+    async fn listening(program: TestProgram, arguments: Vec<String>) -> Self {
         let client = Client::builder().timeout(Duration::from_secs(20)).build().expect("a client");
         let line = program.prints(" listens on ", READY_WITHIN).await;
         let (_, address) = line.split_once(" listens on ").expect("it was looked for");
@@ -181,7 +203,7 @@ async fn answer(request: RequestBuilder) -> reqwest::Result<Answer> {
     Ok(Answer { status, headers, text: response.text().await? })
 }
 
-fn order() -> Value {
+pub(crate) fn order() -> Value {
     json!({
         "customerId": "CUST-001",
         "items": [{ "productId": "PROD-001", "productName": "Laptop", "quantity": 1, "unitPrice": 999.99 }],

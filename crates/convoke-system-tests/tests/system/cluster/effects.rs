@@ -15,13 +15,13 @@ type Report = HashMap<String, String>;
 
 /// Counts effects, and refuses the first few reports of events.
 #[derive(Clone, Default)]
-struct Witness {
+pub(super) struct Witness {
     reports: Arc<Mutex<Vec<Report>>>,
     refusals: Arc<AtomicU32>,
 }
 
 impl Witness {
-    async fn start(&self) -> String {
+    pub(super) async fn start(&self) -> String {
         let witness = self.clone();
         let note = async move |Query(report): Query<Report>| witness.note(report);
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
@@ -43,7 +43,14 @@ impl Witness {
         StatusCode::NO_CONTENT
     }
 
-    fn of_kind(&self, kind: &str) -> Vec<Report> {
+    /// Counts the reports of a kind whose idempotency key starts like this.
+    pub(super) fn count(&self, kind: &str, key: &str) -> usize {
+        let reports = self.reports.lock().expect("nobody panics here");
+        let has_key = |report: &Report| report.get("key").map_or("", String::as_str).starts_with(key);
+        reports.iter().filter(|report| report["kind"] == kind && has_key(report)).count()
+    }
+
+    pub(super) fn of_kind(&self, kind: &str) -> Vec<Report> {
         let reports = self.reports.lock().expect("nobody panics here");
         reports.iter().filter(|report| report["kind"] == kind).cloned().collect()
     }
