@@ -6,6 +6,8 @@ ALL := $(CURRENT) --all-targets --all-features
 # Without cargo-nextest the tests run under plain cargo.
 NEXTEST := $(shell cargo nextest --version >/dev/null 2>&1 && echo yes)
 SKIP_LOG := $(CURDIR)/target/skipped-tests.txt
+# The release whose nodes `make soak` replaces under load.
+OLD_RELEASE := bdb8ad1
 
 THREE_NODES := start-cluster start-node1 start-node2 start-node3 clean
 
@@ -43,13 +45,12 @@ else
 	cargo test --locked --workspace --all-features --no-fail-fast --lib --bins --tests --examples
 endif
 
-# The facade tests the examples of the macros.
 test-docs:
-	cargo test --locked --workspace --exclude convoke-macros --all-features --no-fail-fast --doc
+	cargo test --locked --workspace --all-features --no-fail-fast --doc
 
 compat: compat-build ## Check that the programs and stored data of releases still work
 	scripts/get-servers.sh nats redis postgres
-	compat/run-programs.py; programs=$$?; compat/open-fixtures.py && exit $$programs
+	compat/run-programs.py; programs=$$?; compat/open-fixtures.py && compat/test-migration.py && exit $$programs
 
 compat-build:
 	@# Naming an example selects the features of the tests, so Cargo reuses what `make test` compiled.
@@ -89,6 +90,7 @@ docs: ## Build the book of docs/ into target/book, check its links, and test its
 
 portable: ## Check each crate and feature by itself, the clusters for Windows, and the image; before a release
 	scripts/each-feature.sh
+	scripts/lean.sh
 	scripts/windows.sh
 	scripts/image.sh
 
@@ -99,9 +101,13 @@ fix: ## Write what can be written: lints, then format
 soak: export CONVOKE_PROPTEST_CASES = 1000000
 soak: export CONVOKE_SOAK = 1
 soak: export CONVOKE_REQUIRE_SERVERS = 1
+soak: export CONVOKE_OLD_BIN = $(CURDIR)/target/releases/$(OLD_RELEASE)/bin
 soak: ## Run all tests in their long form, including those that `make test` leaves out
 	scripts/get-servers.sh
+	scripts/build-release.sh $(OLD_RELEASE)
 	cargo test --profile soak --locked --workspace --all-features --no-fail-fast --lib --tests
+	@$(MAKE) --no-print-directory compat-build
+	compat/test-migration.py --soak
 
 bench-quick: ## Measure beside raw clients, in a few minutes
 	scripts/get-servers.sh nats redis postgres
