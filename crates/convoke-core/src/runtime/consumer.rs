@@ -12,6 +12,7 @@ mod node_handler;
 mod parking;
 mod replay;
 mod retry;
+mod siblings;
 
 use std::{
     collections::HashMap,
@@ -23,7 +24,6 @@ use std::{
     time::SystemTime,
 };
 
-use futures_util::future::join_all;
 use tracing::error;
 
 use crate::{
@@ -206,7 +206,7 @@ impl ConsumerHandlers {
         self.lanes.turn(&mut ticket, &arrived.incoming).await;
         let stopping = match &*works {
             [work] => matches!(self.handle(work, ticket.key()).await, WorkDone::Stopping),
-            works => Box::pin(self.handle_all(works, ticket.key())).await, // rare, and large
+            works => self.handle_all(works, ticket.key()).await,
         };
         ticket.leave();
         if stopping {
@@ -225,12 +225,6 @@ impl ConsumerHandlers {
             Some(checkpoint) if !checkpoint.save(&self.node).await => Settled::HandBack,
             _ => Settled::Done,
         }
-    }
-
-    /// Runs all handlers, and returns `true` if one of them stopped before its end.
-    async fn handle_all(&self, works: &[HandlerWork], key: Option<&str>) -> bool {
-        let done = join_all(works.iter().map(|work| self.handle(work, key))).await;
-        done.iter().any(|done| matches!(done, WorkDone::Stopping))
     }
 
     /// Dead-letters an unreadable event from the stream, and lets the checkpoint move past it.
@@ -273,7 +267,7 @@ impl ConsumerHandlers {
         }
         match key {
             Some(key) if work.endpoint().parks() || work.arrived.holds => {
-                Box::pin(self.handle_parking(key, work)).await
+                Box::pin(self.handle_or_park(key, work)).await
             }
             _ if work.arrived.replay.as_ref().is_some_and(|replay| replay.skip) => WorkDone::Handled,
             _ => self.run_for(work).await,
@@ -294,17 +288,6 @@ impl ConsumerHandlers {
             work.count_repeat();
         }
         done
-    }
-
-    /// Handles or parks the message, and records it as done either way.
-    async fn handle_parking(&self, key: &str, work: &HandlerWork) -> WorkDone {
-        let done = self.handle_or_park(key, work).await;
-        match self.checkpoint_of(work) {
-            Some((checkpoint, position)) if !matches!(done, WorkDone::Stopping) => {
-                if self.record_done((checkpoint, position), work).await { done } else { WorkDone::Stopping }
-            }
-            _ => done,
-        }
     }
 
     async fn run_for(&self, work: &HandlerWork) -> WorkDone {

@@ -22,7 +22,7 @@ impl ConsumerHandlers {
         let (staging, steps) = (ended.take_staging(), ended.take_steps());
         let done = if staging.is_empty() {
             drop(slot); // the wait for the checkpoint needs none
-            self.conclude_on_node(marked, work, ended).await
+            self.conclude(ended, work).await
         } else {
             Box::pin(self.record_staged(marked, work, ended, staging)).await
         };
@@ -43,20 +43,6 @@ impl ConsumerHandlers {
         if checkpoint.save(&self.node).await {
             steps.forget(&self.node).await;
         }
-    }
-
-    /// Records that this handler is done. A sole handler needs no entry: the whole event is recorded next. With several, the
-    /// checkpoint is saved at once, so that this one does not run again after a crash. `false`: the node stopped first.
-    pub(super) async fn record_done(
-        &self,
-        (checkpoint, place): (&NodeCheckpoint, EventPlace),
-        work: &HandlerWork,
-    ) -> bool {
-        if !work.shared {
-            return true;
-        }
-        checkpoint.handler_done(place, work.title());
-        Box::pin(checkpoint.save(&self.node)).await
     }
 
     /// Stores what the handler staged with its checkpoint, and runs it again when another writer was faster.
@@ -97,18 +83,6 @@ impl ConsumerHandlers {
             ended = self.attempts(work, None).await;
             staging = ended.take_staging();
         }
-        self.conclude_on_node((checkpoint, place), work, ended).await
-    }
-
-    /// Concludes runs that staged nothing, and records that the handler is done.
-    async fn conclude_on_node(
-        &self,
-        marked: (&NodeCheckpoint, EventPlace),
-        work: &HandlerWork,
-        ended: RunsEnded,
-    ) -> WorkDone {
-        let done = self.conclude(ended, work).await;
-        let stops = matches!(done, WorkDone::Stopping) || !self.record_done(marked, work).await;
-        if stops { WorkDone::Stopping } else { done }
+        self.conclude(ended, work).await
     }
 }
