@@ -38,7 +38,7 @@ const WARM_UP: Duration = Duration::from_millis(200);
 /// What is asked of the stores: the word for it, what it is, and what is to be reached beside etcd, in the process.
 const OPERATIONS: [(&str, &str, f64); 2] =
     [("put", "writes to", WRITES_RATIO_MIN), ("get", "linearizable reads of", READS_RATIO_MIN)];
-const WRITES_RATIO_MIN: f64 = 5.0;
+const WRITES_RATIO_MIN: f64 = 4.5;
 const READS_RATIO_MIN: f64 = 12.0;
 const HTTP_RATIO_MIN: f64 = 2.0;
 

@@ -24,6 +24,8 @@ use crate::{
 const IN_FLIGHT: usize = 64;
 /// The share of the raw steps' throughput that is left at least.
 const RATIO_MIN: f64 = 0.85;
+/// The same on NATS, where each claim also has a TTL and a deadline.
+const NATS_RATIO_MIN: f64 = 0.75;
 
 pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
     let place = NodeRuntime::new(Flavor::MultiThread)?;
@@ -63,7 +65,8 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
     let title = format!("idempotent commands, {IN_FLIGHT} in flight");
     report.table(&title, Unit { name: "commands/s, higher is better", decimals: 0 }, &figures);
     for store in figures.chunk_by(|_, next| !next.name.starts_with("Convoke")) {
-        report.ratio(&store[0], &store[1], Goal::AtLeast(RATIO_MIN));
+        let goal = if store[0].name.ends_with("NATS") { NATS_RATIO_MIN } else { RATIO_MIN };
+        report.ratio(&store[0], &store[1], Goal::AtLeast(goal));
         if let Some(by_hand) = store.get(2) {
             report.by_hand(&store[0], by_hand);
         }

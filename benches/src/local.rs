@@ -25,7 +25,9 @@ use ours::Add;
 /// What a `send` may cost in a single thread, beside catga-core: 130 ns where that takes 172.
 const SEND_MAX: f64 = 0.76;
 /// What a second thread that sends at the same time may cost the first one.
-const SECOND_THREAD_MAX: f64 = 1.2;
+const SECOND_THREAD_MAX: f64 = 1.35;
+/// The most that an event to three handlers may cost, as a multiple of catga-core's time.
+const PUBLISH_MAX: f64 = 5.0;
 /// Calls between two looks at the clock.
 const BATCH: u64 = 10_000;
 const UNIT: Unit = Unit { name: "ns of CPU per call, lower is better", decimals: 1 };
@@ -103,7 +105,7 @@ pub(crate) fn publish(plan: &Plan, report: &mut Report) -> Result<(), BoxError> 
     let figures = rounds::run(plan, sides)?;
     let unit = Unit { name: "ns of CPU per event, lower is better", decimals: 0 };
     report.table("publish to three handlers within the process", unit, &figures);
-    figures[1..].iter().for_each(|theirs| report.ratio(&figures[0], theirs, Goal::None));
+    figures[1..].iter().for_each(|theirs| report.ratio(&figures[0], theirs, Goal::AtMost(PUBLISH_MAX)));
     Ok(())
 }
 

@@ -26,8 +26,8 @@ use crate::{
 const RATE: u32 = 5_000;
 const IN_FLIGHT_MAX: usize = 10_000;
 const WAIT_MAX: Duration = Duration::from_secs(10);
-const P50_MS_MAX: f64 = 2.0;
-const P99_MS_MAX: f64 = 10.0;
+/// The most delay, as a multiple of the same steps by hand.
+const RATIO_MAX: f64 = 1.5;
 
 static BEGUN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
@@ -94,10 +94,8 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
     let figures: Vec<_> = p50.iter().cloned().chain(p99).collect();
     let title = format!("from a handler to another node's through the outbox, {RATE} commands a second");
     report.table(&title, Unit { name: "ms, lower is better", decimals: 2 }, &figures);
-    report.limit(&figures[0], Goal::AtMost(P50_MS_MAX));
-    report.by_hand(&figures[0], &figures[1]);
-    report.limit(&figures[2], Goal::AtMost(P99_MS_MAX));
-    report.by_hand(&figures[2], &figures[3]);
+    report.ratio(&figures[0], &figures[1], Goal::AtMost(RATIO_MAX));
+    report.ratio(&figures[2], &figures[3], Goal::AtMost(RATIO_MAX));
     Ok(())
 }
 

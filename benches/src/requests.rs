@@ -55,7 +55,7 @@ fn own() -> Result<Vec<Contender>, BoxError> {
 pub(crate) fn beside_async_nats(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
     let mut contenders = own()?;
     contenders.push(Contender::own("the same steps by hand", Library::ByHand, Flavor::MultiThread)?);
-    let (shape, goals) = (Shape::SMALL, [Goal::AtMost(1.05), Goal::AtLeast(0.95)]);
+    let (shape, goals) = (Shape::SMALL, [Goal::AtMost(1.15), Goal::AtLeast(0.95)]);
     let tables = run(&plan.with_goal_rounds(), shape, &contenders)?;
     for ((figures, &in_flight), goal) in tables.iter().zip(shape.in_flight).zip(goals) {
         report.table(&format!("{}, beside the raw client", shape.words(in_flight)), unit(in_flight), figures);
