@@ -64,7 +64,7 @@ impl ConsumerGroups {
     /// Returns the status of every group, sorted by service and group.
     ///
     /// # Errors
-    /// If JetStream is unavailable, or the namespace has no event stream.
+    /// If JetStream is unavailable, if the namespace has no event stream, or if a newer release wrote a group's record.
     pub async fn list(&self) -> Result<Vec<GroupStatus>, Error> {
         let mut groups = Vec::new();
         for ((service, group), consumers) in self.consumers().await? {
@@ -105,8 +105,8 @@ impl ConsumerGroups {
     /// an earlier `time` than necessary is safe. Events that were dead-lettered have no record, and run again.
     ///
     /// # Errors
-    /// If `time` is in the future, if there is no such group, if nodes of storage format 2 read it last, or if JetStream is
-    /// unavailable.
+    /// If `time` is in the future, if there is no such group, if nodes of storage format 2 read it last, if a newer
+    /// release wrote its record, or if JetStream is unavailable.
     pub async fn rewind(&self, service: &str, group: &str, time: SystemTime) -> Result<RewoundGroup, Error> {
         if time > SystemTime::now() {
             return Err(Error::config(format!("failed to rewind group {group}: the time is in the future")));
@@ -179,8 +179,9 @@ impl ConsumerGroups {
 
     async fn record(&self, service: &str, group: &str) -> Result<Option<(u64, PartitionAssignment)>, Error> {
         let subject = NodeSubjects::of_service(&self.names.namespace, service)?.assignment_record(group);
-        let record = self.records().latest(&subject).await?;
-        Ok(record.and_then(|record| Some((record.revision, serde_json::from_slice(&record.content).ok()?))))
+        let Some(record) = self.records().latest(&subject).await? else { return Ok(None) };
+        let assignment = PartitionAssignment::decode(group, &record.content).map_err(Error::refused)?;
+        Ok(assignment.map(|assignment| (record.revision, assignment)))
     }
 
     fn records(&self) -> NodeRecords {

@@ -1,5 +1,9 @@
 use std::collections::BTreeSet;
 
+use convoke_core::{
+    backend::format::{NewerFormat, RecordFormat, UnknownFields},
+    codec::Codec,
+};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -7,6 +11,8 @@ use crate::consumer::GroupSelection;
 
 /// Parts that the partitions of a group are divided into: as many nodes share the keyed events of a group at most.
 pub(crate) const RANGES: usize = 16;
+/// The version of the record that is written, and the newest that is read.
+const FORMAT: u64 = 1;
 
 /// The assignment of a group's partitions to its members. One record, changed by whoever sees a reason, never over an
 /// unread one.
@@ -18,6 +24,10 @@ pub(crate) struct PartitionAssignment {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) handlers: BTreeSet<String>,
     pub(super) ranges: Vec<PartitionRange>,
+    #[serde(default = "first_format")]
+    format: u64,
+    #[serde(flatten)]
+    unknown: UnknownFields,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +41,12 @@ pub(super) struct PartitionRange {
     /// The wire name of the next event, if the last owner gave the range up because it had no handler for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) needs: Option<String>,
+    #[serde(flatten)]
+    unknown: UnknownFields,
+}
+
+fn first_format() -> u64 {
+    1
 }
 
 impl PartitionAssignment {
@@ -43,12 +59,15 @@ impl PartitionAssignment {
                 PartitionRange { generation: first_generation, ..PartitionRange::default() };
                 RANGES
             ],
+            format: FORMAT,
+            unknown: UnknownFields::default(),
         }
     }
 
-    /// Returns `true` if each range is there: another program may write the record.
-    pub(super) fn is_whole(&self) -> bool {
-        self.ranges.len() == RANGES
+    /// Decodes a group's record. Returns `None` if it is damaged: another program may write the record.
+    pub(super) fn decode(group: &str, content: &[u8]) -> Result<Option<Self>, NewerFormat> {
+        RecordFormat::new("partition record", FORMAT).check(group, Codec::Json, content)?;
+        Ok(serde_json::from_slice(content).ok().filter(|record: &Self| record.ranges.len() == RANGES))
     }
 
     /// Returns `true` if a member with these names can handle every event that the group reads.
@@ -78,7 +97,8 @@ pub(super) fn first_generation() -> u64 {
 impl PartitionRange {
     /// From now on this one reads it, from a consumer of its own.
     pub(super) fn give(&mut self, owner: Option<String>) {
-        *self = Self { owner, generation: self.generation + 1, next: None, needs: None };
+        (self.owner, self.next, self.needs) = (owner, None, None);
+        self.generation += 1;
     }
 
     /// The member that will have the range when everything that is planned has happened.

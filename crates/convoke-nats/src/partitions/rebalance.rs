@@ -1,5 +1,6 @@
 //! One node's part in a group: agrees with the others, through a record on NATS, who reads which range, and reads its own.
 
+mod newer_record;
 mod rollout;
 mod standby;
 
@@ -63,6 +64,8 @@ pub(crate) struct PartitionRebalancer {
     ended: (mpsc::Sender<ReadingReport>, mpsc::Receiver<ReadingReport>),
     /// The record as it was last read, with its revision.
     known: Option<(u64, PartitionAssignment)>,
+    /// The revision of the record instead, if a newer release wrote it.
+    newer: Option<u64>,
     /// Since when we know that it names them as readers.
     named: BTreeMap<String, Instant>,
     names_since: Instant,
@@ -134,6 +137,7 @@ impl PartitionRebalancer {
             ranges: (0..RANGES).map(|_| RangeReader::default()).collect(),
             ended: mpsc::channel(RANGES),
             known: None,
+            newer: None,
             named: BTreeMap::new(),
             names_since: Instant::now(),
             read_at: Instant::now(),
@@ -147,13 +151,16 @@ impl PartitionRebalancer {
 
     /// Runs until the node has left. `attached` hears of the first attach, or why there will be none.
     pub(crate) async fn run(mut self, replays: EventConsumer, attached: oneshot::Sender<Result<(), Error>>) {
+        self.await_selection();
+        if !self.wait_for_readable_record().await {
+            return;
+        }
         let ((unkeyed_told, unkeyed_first), (replays_told, replays_first)) =
             (oneshot::channel(), oneshot::channel());
         let unkeyed = self.unkeyed.run(self.shared.clone(), unkeyed_told);
         let replays = self.replays.run(replays, replays_told);
         let first =
             async { Ok::<_, oneshot::error::RecvError>(unkeyed_first.await?.and(replays_first.await?)) };
-        self.await_selection();
         let partitions = async {
             match first.await {
                 Ok(Ok(())) => {
@@ -229,7 +236,7 @@ impl PartitionRebalancer {
         let reads =
             self.known.as_ref().is_some_and(|(_, known)| known.readers().any(|who| *who == self.members.me));
         // A range is read in order, so it belongs with a member that can handle all of its events.
-        let takes = self.covers() && !self.leaving && self.abstains_until.is_none();
+        let takes = self.covers() && !self.leaving && self.abstains_until.is_none() && self.newer.is_none();
         let names = digest(self.names.iter().chain(&self.handlers));
         self.members.join(&self.group, MemberPart { names, takes, reads, positions: true });
     }
@@ -294,6 +301,10 @@ impl PartitionRebalancer {
             if self.stale || self.read_at.elapsed() > READ_AGAIN {
                 self.read().await?;
             }
+            if self.newer.is_some() {
+                self.stop_reading();
+                return Ok(());
+            }
             let (revision, known) = match &self.known {
                 Some((revision, known)) => (*revision, known.clone()),
                 None => (0, PartitionAssignment::new(self.names.clone(), first_generation())),
@@ -332,7 +343,7 @@ impl PartitionRebalancer {
 
     async fn read(&mut self) -> Result<(), Error> {
         let record = self.records.latest(&self.shared.names.assignment_record(&self.group)).await?;
-        self.learn(record.map(|record| (record.revision, self.parsed(&record.content))));
+        self.learn(record.as_ref().map(|record| (record.revision, &*record.content)));
         Ok(())
     }
 
@@ -340,23 +351,29 @@ impl PartitionRebalancer {
     fn hear(&mut self, told: &Message) {
         let sequence = told.headers.as_ref().and_then(|headers| headers.get(NATS_SEQUENCE));
         let revision = sequence.and_then(|sequence| sequence.as_str().parse().ok()).unwrap_or(0);
-        if self.known.as_ref().is_none_or(|(known, _)| *known < revision) {
-            self.learn(Some((revision, self.parsed(&told.payload))));
+        if self.known.as_ref().map(|(known, _)| *known).or(self.newer).is_none_or(|known| known < revision) {
+            self.learn(Some((revision, &*told.payload)));
         }
     }
 
-    fn parsed(&self, content: &[u8]) -> PartitionAssignment {
-        let read = serde_json::from_slice::<PartitionAssignment>(content).ok();
-        read.filter(PartitionAssignment::is_whole).unwrap_or_else(|| {
+    /// Returns `None` if a newer release wrote the record.
+    fn parsed(&self, content: &[u8]) -> Option<PartitionAssignment> {
+        let read = PartitionAssignment::decode(&self.group, content);
+        Some(read.inspect_err(|newer| self.report_newer(newer)).ok()?.unwrap_or_else(|| {
             tracing::error!(
                 group = self.group,
                 "failed to decode the group's partition record; rewriting it"
             );
             PartitionAssignment::new(self.names.clone(), first_generation())
-        })
+        }))
     }
 
-    fn learn(&mut self, record: Option<(u64, PartitionAssignment)>) {
+    fn learn(&mut self, stored: Option<(u64, &[u8])>) {
+        let record = stored.and_then(|(revision, content)| Some((revision, self.parsed(content)?)));
+        self.newer = stored.map(|(revision, _)| revision).filter(|_| record.is_none());
+        if self.newer.is_none() {
+            self.clear_record_problem();
+        }
         let now = Instant::now();
         let names = |record: &Option<(u64, PartitionAssignment)>| {
             record.as_ref().map(|(_, known)| (known.selection.names.clone(), known.handlers.clone()))

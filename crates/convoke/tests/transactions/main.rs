@@ -8,6 +8,7 @@ mod late_commits;
 mod ledger;
 mod lost_consumer;
 mod migrations;
+mod newer_progress;
 mod on_postgres;
 mod on_sqlite;
 mod outbox;

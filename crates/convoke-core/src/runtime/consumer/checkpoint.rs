@@ -10,10 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::{
-    sync::OnceCell,
-    time::{Instant, sleep_until},
-};
+use tokio::time::{Instant, sleep_until};
 use tracing::{error, warn};
 
 pub(super) use self::progress::EventPlace;
@@ -51,7 +48,8 @@ const WRITTEN_BYTES_PER_MS: u64 = 16 * 1024;
 pub(super) struct NodeCheckpoint {
     scope: Arc<str>,
     ranges_written_min: usize,
-    loaded: OnceCell<()>,
+    /// Lets one reader ask the store, while the others wait for its result.
+    loading: tokio::sync::Mutex<()>,
     state: Mutex<CheckpointState>,
     /// Lets one writer in at a time; whoever waited usually finds its change already written.
     turns: WriteTurns,
@@ -60,6 +58,7 @@ pub(super) struct NodeCheckpoint {
 #[derive(Default)]
 struct CheckpointState {
     progress: Progress,
+    stored: StoredRecord,
     changes: u64,
     written: u64,
     /// The time at which the next write should begin, after one that told of many changes.
@@ -70,6 +69,16 @@ struct CheckpointState {
     is_resumed: bool,
     /// True from when the store turns out to have lost writes until the transport has gone back to what it has.
     needs_resume: bool,
+}
+
+/// What is known of the record in the store.
+#[derive(Default, Clone, Copy, PartialEq, Eq)]
+enum StoredRecord {
+    #[default]
+    Unread,
+    Adopted,
+    /// A newer release wrote it, so it is unknown which events are handled. No handler starts until that changes.
+    Newer,
 }
 
 /// A handler whose own writes commit with the checkpoint. It counts as done only once they have.
@@ -87,7 +96,7 @@ impl NodeCheckpoint {
         Self {
             scope: format!("{}:{}:{}", identity.namespace, identity.service, identity.node).into(),
             ranges_written_min: RANGES_WRITTEN_MIN.max(node.config.in_flight_max.saturating_mul(2)),
-            loaded: OnceCell::new(),
+            loading: tokio::sync::Mutex::default(),
             state: Mutex::default(),
             turns: WriteTurns::default(),
         }
@@ -103,30 +112,40 @@ impl NodeCheckpoint {
         !state.needs_resume
     }
 
-    /// Reads the record if it was not read yet; `false` when the node stops before that.
+    /// Waits until the record is adopted; `false` when the node stops before that.
     pub(super) async fn load_once(&self, node: &NodeShared) -> bool {
-        self.loaded.initialized() || Box::pin(self.loaded.get_or_try_init(|| self.load(node))).await.is_ok()
+        self.is(StoredRecord::Adopted) || Box::pin(self.load(node)).await
     }
 
-    async fn load(&self, node: &NodeShared) -> Result<(), ()> {
-        while !node.is_stopping() {
+    async fn load(&self, node: &NodeShared) -> bool {
+        let _loading = self.loading.lock().await;
+        while !self.is(StoredRecord::Adopted) {
+            if node.is_stopping() {
+                return false;
+            }
             match node.stores.inbox.load(&self.scope).await {
-                Ok(stored) => {
-                    self.adopt(stored.as_ref());
-                    return Ok(());
-                }
-                Err(error) => {
-                    warn!(%error, "failed to read the checkpoint; events are delayed");
-                    node.pause(AWAY_PAUSE).await;
-                }
+                Ok(stored) => self.adopt(stored.as_ref(), node),
+                Err(error) => warn!(%error, "failed to read the checkpoint; events are delayed"),
+            }
+            if !self.is(StoredRecord::Adopted) {
+                node.pause(AWAY_PAUSE).await;
             }
         }
-        Err(())
+        true
     }
 
-    fn adopt(&self, stored: Option<&(Bytes, u64)>) {
+    fn is(&self, stored: StoredRecord) -> bool {
+        self.state().stored == stored
+    }
+
+    fn adopt(&self, stored: Option<&(Bytes, u64)>, node: &NodeShared) {
         let mut state = self.state();
-        match state.progress.adopt(stored) {
+        state.stored = StoredRecord::Adopted;
+        match state.progress.adopt(&self.scope, stored) {
+            Adopted::Newer(newer) => {
+                (state.stored, state.needs_resume) = (StoredRecord::Newer, state.is_resumed);
+                node.newer_records.report(&newer);
+            }
             Adopted::Merged => {}
             Adopted::Older => {
                 state.needs_resume = state.is_resumed;
@@ -147,8 +166,10 @@ impl NodeCheckpoint {
         state.progress.resume_point().filter(|_| is_reliable)
     }
 
+    /// Returns `true` if events must be handed back, because the store has an older record or one of a newer release.
     pub(super) fn needs_resume(&self) -> bool {
-        self.state().needs_resume
+        let state = self.state();
+        state.needs_resume || state.stored == StoredRecord::Newer
     }
 
     pub(super) fn notice(&self, notice: StreamNotice) {
@@ -249,13 +270,17 @@ impl NodeCheckpoint {
         }
     }
 
-    /// Writes the checkpoint down, also for whoever else waits. `false` when the node stops first.
+    /// Writes the checkpoint down, also for whoever else waits. `false` when the node stops first, or a newer release
+    /// has written the record.
     pub(super) async fn save(&self, node: &NodeShared) -> bool {
         if !node.stores.inbox.outlives_node() && self.state().rows.is_empty() {
             return true;
         }
         let wanted = self.state().changes;
         while self.state().written < wanted {
+            if self.is(StoredRecord::Newer) {
+                return false;
+            }
             let Some(turn) = self.turns.lock_or_ended().await else { continue };
             let next_write = self.state().next_write.take();
             if let Some(at) = next_write {
@@ -319,7 +344,7 @@ impl NodeCheckpoint {
                             // The last commit of a killed process can arrive after its successor has read the checkpoint.
                             if found.as_ref().map(|(_, version)| *version) != expected {
                                 warn!(scope, "another process wrote this node's checkpoint");
-                                self.adopt(found.as_ref());
+                                self.adopt(found.as_ref(), node);
                             }
                             // A handler's transaction is gone, and the other process may have handled its event.
                             return Err(if commit.is_some() { CommitError::Conflict } else { rejected });

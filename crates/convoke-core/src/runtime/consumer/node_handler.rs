@@ -18,6 +18,9 @@ impl ConsumerHandlers {
         work: &HandlerWork,
     ) -> WorkDone {
         let Some(slot) = self.lanes.slot(work).await else { return WorkDone::Stopping };
+        if marked.0.needs_resume() {
+            return WorkDone::Stopping; // the store turned out to have another record while this event waited
+        }
         let mut ended = self.attempts(work, None).await;
         let (staging, steps) = (ended.take_staging(), ended.take_steps());
         let done = if staging.is_empty() {

@@ -15,7 +15,7 @@ impl ReaderSwitch {
         Self(watch::Sender::new(true))
     }
 
-    fn set(&self, on: bool) {
+    pub(super) fn set(&self, on: bool) {
         self.0.send_if_modified(|was_on| std::mem::replace(was_on, on) != on);
     }
 

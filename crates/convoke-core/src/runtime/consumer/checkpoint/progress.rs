@@ -11,10 +11,15 @@ use serde::{Deserialize, Serialize};
 
 use super::ranges::NumberRanges;
 use crate::{
-    backend::transport::{Incoming, Position, ResumePoint, StreamMark},
+    backend::{
+        format::{NewerFormat, RecordFormat, UnknownFields},
+        transport::{Incoming, Position, ResumePoint, StreamMark},
+    },
     message::codec::{Codec, Limits},
 };
 
+/// The version of the record that is written, and the newest that is read.
+const FORMAT: u64 = 1;
 /// A larger record leaves out its oldest ranges, so that every store accepts it. Waiting events alone stay below this size.
 const RECORD_BYTES_MAX: usize = 500 * 1024;
 
@@ -41,6 +46,7 @@ pub(super) struct Progress {
     /// The sequence number and timestamp of the newest known event.
     newest: Option<(u64, u64)>,
     replaced: Option<ReplacedEvents>,
+    unknown: UnknownFields,
 }
 
 /// An event's position, with its timestamp in nanoseconds.
@@ -58,7 +64,7 @@ struct ReplacedEvents {
     stored_until: u64,
 }
 
-/// The stored form. Format 2 has only the first three fields, and ignores the others.
+/// The stored form. Storage format 2 has only the first three fields, and ignores the others.
 #[derive(Serialize, Deserialize)]
 struct CheckpointRecord<'a> {
     epoch: u64,
@@ -72,6 +78,10 @@ struct CheckpointRecord<'a> {
     next: Option<u64>,
     #[serde(default)]
     newest: Option<(u64, u64)>,
+    #[serde(default)]
+    format: u64,
+    #[serde(flatten)]
+    unknown: Cow<'a, UnknownFields>,
 }
 
 /// A record to write, with the version that it replaces.
@@ -88,6 +98,8 @@ pub(super) enum Adopted {
     /// An older record than this process has seen. It replaces what was in memory.
     Older,
     Unreadable,
+    /// A record of a newer release. Its version is not taken over, so no write can replace it.
+    Newer(NewerFormat),
 }
 
 impl EventPlace {
@@ -98,7 +110,11 @@ impl EventPlace {
 
 impl Progress {
     /// Takes over the stored record: its version together with its content.
-    pub(super) fn adopt(&mut self, stored: Option<&(Bytes, u64)>) -> Adopted {
+    pub(super) fn adopt(&mut self, scope: &str, stored: Option<&(Bytes, u64)>) -> Adopted {
+        let format = RecordFormat::new("checkpoint", FORMAT);
+        if let Some(Err(newer)) = stored.map(|(bytes, _)| format.check(scope, Codec::MessagePack, bytes)) {
+            return Adopted::Newer(newer);
+        }
         self.version = stored.map(|(_, version)| *version);
         let Some((bytes, _)) = stored else { return Adopted::Merged };
         let Ok(record) = Codec::MessagePack.decode::<CheckpointRecord<'_>>(bytes, &Limits::default()) else {
@@ -117,6 +133,7 @@ impl Progress {
     }
 
     fn merge(&mut self, record: CheckpointRecord<'_>) {
+        self.unknown = record.unknown.into_owned();
         let is_current = record.epoch == self.epoch && record.timeline == self.timeline;
         let valid_below = match self.replaced {
             _ if is_current => u64::MAX,
@@ -149,7 +166,9 @@ impl Progress {
         // The events from `next` on are delivered again after a restart, however many gaps waiting events have left among them.
         let redelivered = next.map_or(0, |next| self.done.count_from(next));
         let (done, revision) = (self.done.newest(ranges_min.max(redelivered)), self.revision + 1);
-        let mut record = CheckpointRecord { epoch, done, partial, revision, timeline, next, newest };
+        let (format, unknown) = (FORMAT, Cow::Borrowed(&self.unknown));
+        let mut record =
+            CheckpointRecord { epoch, done, partial, revision, timeline, next, newest, format, unknown };
         let bytes = loop {
             let bytes = Codec::MessagePack.encode(&record).expect("numbers and names encode");
             let optional = record.done.len().saturating_sub(ranges_min);

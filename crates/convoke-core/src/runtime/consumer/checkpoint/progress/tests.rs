@@ -1,6 +1,7 @@
 use super::*;
 
 const EPOCH: u64 = 7;
+const SCOPE: &str = "convoke:orders:n1";
 
 fn at(sequence: u64) -> Position {
     Position { epoch: EPOCH, sequence }
@@ -38,11 +39,11 @@ fn next(progress: &mut Progress) -> Option<u64> {
 #[test]
 fn a_record_that_replaces_a_version_has_its_content() {
     let mut ours = handled([1]);
-    ours.adopt(Some(&save(&mut handled([2]), 5)));
+    ours.adopt(SCOPE, Some(&save(&mut handled([2]), 5)));
     let encoded = ours.encode(1024, None);
     assert_eq!(encoded.expected, Some(5));
     let mut successor = Progress::default();
-    successor.adopt(Some(&(encoded.bytes, 6)));
+    successor.adopt(SCOPE, Some(&(encoded.bytes, 6)));
     assert!(successor.contains(old(1), "h") && successor.contains(old(2), "h"));
 }
 
@@ -52,7 +53,7 @@ fn a_handler_whose_commit_failed_is_in_no_later_record() {
     let with_handler = ours.encode(1024, Some((old(1), "h"))).bytes;
     for (bytes, expected) in [(with_handler, true), (ours.encode(1024, None).bytes, false)] {
         let mut successor = Progress::default();
-        successor.adopt(Some(&(bytes, 1)));
+        successor.adopt(SCOPE, Some(&(bytes, 1)));
         assert_eq!(successor.contains(old(1), "h"), expected);
     }
 }
@@ -89,11 +90,11 @@ fn a_record_from_before_a_restore_does_not_bring_lost_events_back() {
     let before = save(&mut handled(1..=9), 1);
     let mut progress = handled(1..=9);
     progress.replace(at(4));
-    progress.adopt(Some(&before));
+    progress.adopt(SCOPE, Some(&before));
     assert!(progress.contains(old(3), "h") && !progress.contains(new(4), "h"));
 
     let mut stale = handled(1..=9);
-    stale.adopt(Some(&save(&mut progress, 2)));
+    stale.adopt(SCOPE, Some(&save(&mut progress, 2)));
     assert!(!stale.contains(new(4), "h"), "a process that missed the restore follows the record");
 }
 
@@ -103,7 +104,7 @@ fn an_older_record_replaces_what_is_in_memory() {
     let backup = save(&mut progress, 1);
     progress.event_done(old(2));
     save(&mut progress, 2);
-    assert_eq!(progress.adopt(Some(&backup)), Adopted::Older);
+    assert_eq!(progress.adopt(SCOPE, Some(&backup)), Adopted::Older);
     assert_eq!(next(&mut progress), Some(2));
 }
 
@@ -117,9 +118,10 @@ fn format_2_and_format_3_read_each_other() {
     }
     let record = Format2 { epoch: EPOCH, done: vec![(3, 4), (9, 9)], partial: BTreeMap::new() };
     let mut progress = Progress::default();
-    progress.adopt(Some(&(Codec::MessagePack.encode(&record).expect("it encodes"), 1)));
+    progress.adopt(SCOPE, Some(&(Codec::MessagePack.encode(&record).expect("it encodes"), 1)));
     assert_eq!(next(&mut progress), Some(10));
-    let bytes = progress.encode(1024, None).bytes;
+    let bytes = progress.encode(1024, Some((old(10), "h"))).bytes;
     let read: Format2 = Codec::MessagePack.decode(&bytes, &Limits::default()).expect("it decodes");
     assert_eq!((read.epoch, read.done), (record.epoch, record.done));
+    assert!(read.partial[&10].contains("h"));
 }
