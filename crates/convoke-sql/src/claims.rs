@@ -3,8 +3,11 @@ use std::time::Duration;
 
 use convoke_core::{
     BoxFuture, Profile,
-    backend::store::{
-        Claim, ClaimHolder, ClaimKey, ClaimStatus, Claimed, IdempotencyStore, StoreError, StoredOutcome,
+    backend::{
+        format::RecordFormat,
+        store::{
+            Claim, ClaimHolder, ClaimKey, ClaimStatus, Claimed, IdempotencyStore, StoreError, StoredOutcome,
+        },
     },
     health::Finding,
 };
@@ -17,7 +20,6 @@ use crate::{
     database::{Durability, SqlDatabase, SqlValue, StoredRow, fetch},
     error::store_error,
     group_commit::{ClaimChange, ClaimUpdate},
-    lane::{Access, queue_deadline},
     statement::Statement,
 };
 
@@ -30,26 +32,6 @@ const LOOK_FIRST: Duration = Duration::from_millis(25);
 /// The longest pause.
 const LOOK_MAX: Duration = Duration::from_millis(250);
 
-/// Claims an idempotency key, so that its command runs once. Returns no row when the key has an outcome, is being run, or was
-/// used with another payload.
-///
-/// Fences count microseconds, so that they grow also when the row before was removed, or was lost in a crash.
-static CLAIM: Statement = Statement::new(
-    "INSERT INTO convoke_claims AS c
-        (scope, key, state, owner, fence, attempt, message_id, fingerprint, answer, lease_until, keep_until)
-    VALUES ($1, $2, 0, $3, {now} * 1000, 1, $4, $5, $6, {now} + $7, {now} + $7 + $8)
-    ON CONFLICT (scope, key) DO UPDATE SET
-        state = 0, owner = excluded.owner,
-        fence = CASE WHEN excluded.fence > c.fence THEN excluded.fence ELSE c.fence + 1 END,
-        attempt = CASE WHEN c.keep_until <= {now} THEN 1 ELSE c.attempt + 1 END,
-        message_id = CASE WHEN c.keep_until <= {now} THEN excluded.message_id ELSE c.message_id END,
-        fingerprint = excluded.fingerprint, answer = excluded.answer,
-        lease_until = excluded.lease_until, keep_until = excluded.keep_until
-    WHERE c.keep_until <= {now}
-        OR (c.state = 0 AND c.lease_until <= {now} AND c.owner <> excluded.owner
-            AND (c.fingerprint = excluded.fingerprint OR c.message_id = excluded.message_id))
-    RETURNING fence, attempt, message_id",
-);
 static LOOK: Statement = Statement::new(
     "SELECT state, fence, attempt, lease_until - {now}, owner, fingerprint, message_id, answer
     FROM convoke_claims WHERE scope = $1 AND key = $2 AND keep_until > {now}",
@@ -182,7 +164,7 @@ impl<D: SqlDatabase> IdempotencyStore for Stores<D> {
             let Some(mut row) = self.read(&LOOK, &values).await.map_err(store_error)?.pop() else {
                 return Ok(ClaimStatus::Absent);
             };
-            Ok(match row.number(0) {
+            Ok(match known_state(key, &row)? {
                 RUNNING => ClaimStatus::unfinished(row.uuid(2)?, row.count(1), row.number(3) > 0),
                 state => ClaimStatus::Done(StoredOutcome {
                     rejected: state == REJECTED,
@@ -202,35 +184,14 @@ impl<D: SqlDatabase> IdempotencyStore for Stores<D> {
 }
 
 impl<D: SqlDatabase> Stores<D> {
-    async fn take_claim(&self, key: &ClaimKey, claim: &Claim) -> Result<Option<StoredRow>, StoreError> {
-        // Whoever repeats a command under a key of their own sends another message id. Only the claim remembers the first one, by
-        // which handlers name what they do elsewhere: so it is on the disk before the handler runs.
-        let key_is_message_id = key.key == claim.message_id.to_string();
-        let durability = if key_is_message_id { Durability::Async } else { Durability::Synced };
-        let fingerprint = claim.fingerprint.to_be_bytes();
-        let values = [
-            SqlValue::Text(&key.scope),
-            SqlValue::Text(&key.key),
-            SqlValue::Bytes(claim.owner.as_bytes()),
-            SqlValue::Bytes(claim.message_id.as_bytes()),
-            SqlValue::Bytes(&fingerprint),
-            SqlValue::Bytes(&[]),
-            SqlValue::millis(claim.lease),
-            SqlValue::millis(ABANDONED_RETENTION),
-        ];
-        self.checked().await.map_err(store_error)?;
-        let (lane, by) = (&self.inner.lanes.statements, queue_deadline::<D>());
-        let _turn = lane.wait(by, self.inner.claim_turns.take(&key.scope)).await.map_err(store_error)?;
-        Ok(lane.run(Access::Write(durability), Some(by), &CLAIM, &values).await.map_err(store_error)?.pop())
-    }
-
     /// Says why a key could not be claimed. `None`: it has become free.
     async fn look_at_claim(&self, key: &ClaimKey, claim: &Claim) -> Result<Option<Claimed>, StoreError> {
         let values = [SqlValue::Text(&key.scope), SqlValue::Text(&key.key)];
         let Some(mut row) = self.read(&LOOK, &values).await.map_err(store_error)?.pop() else {
             return Ok(None);
         };
-        let (state, fence, attempt, remaining) = (row.number(0), row.count(1), row.count(2), row.count(3));
+        let (state, fence, attempt, remaining) =
+            (known_state(key, &row)?, row.count(1), row.count(2), row.count(3));
         let message_id = row.uuid(2)?;
         if row.bytes(1) != claim.fingerprint.to_be_bytes() && message_id != claim.message_id {
             return Ok(Some(Claimed::Mismatch));
@@ -254,6 +215,14 @@ impl<D: SqlDatabase> Stores<D> {
 pub(crate) const RUNNING: i64 = 0;
 const REPLIED: i64 = 1;
 const REJECTED: i64 = 2;
+
+/// Returns the state in a row of [`LOOK`], unless a newer release has added that state.
+fn known_state(key: &ClaimKey, row: &StoredRow) -> Result<i64, StoreError> {
+    match row.number(0) {
+        state @ (RUNNING | REPLIED | REJECTED) => Ok(state),
+        _ => Err(RecordFormat::new("claim", 1).newer(&key.scope, None).into()),
+    }
+}
 
 /// Stores an outcome, in a transaction that writes more.
 pub(crate) async fn complete<D: SqlDatabase>(
@@ -290,7 +259,7 @@ pub(crate) fn held_claim<'a>(key: &'a ClaimKey, holder: &'a ClaimHolder) -> [Sql
 }
 
 /// The values of [`COMPLETE`].
-fn completion<'a>(
+pub(crate) fn completion<'a>(
     key: &'a ClaimKey,
     holder: &'a ClaimHolder,
     outcome: &'a StoredOutcome,

@@ -20,7 +20,8 @@ use crate::{
     error::{ErrorCause, LOCK_TIMEOUT, cause, code_of, store_error},
     inbox,
     lane::queue_deadline,
-    outbox_append::append,
+    outbox_append::{Completed, append, complete_and_append},
+    shared_transaction::SharedTransactions,
     statement::Statement,
     transaction::{HandlerTransaction, TransactionStage},
 };
@@ -103,7 +104,11 @@ impl<D: SqlDatabase> Stores<D> {
                 ));
             }
             (TransactionStage::Ready(transaction), Some(handler)) => {
-                attempt.write_with_handler(transaction, handler, idle_max).await
+                if D::ONE_WRITER {
+                    attempt.write_shared(transaction, &self.inner.shared_transactions).await
+                } else {
+                    attempt.write_with_handler(transaction, handler, idle_max).await
+                }
             }
             _ => self.write_alone(attempt, idle_max).await,
         };
@@ -177,6 +182,22 @@ impl<D: SqlDatabase> Stores<D> {
 }
 
 impl CommitAttempt<'_> {
+    /// Writes the commit in the handler's transaction on SQLite, which other handlers may share.
+    async fn write_shared<D: SqlDatabase>(
+        self,
+        mut transaction: LaneConnection<D>,
+        shared: &SharedTransactions<D>,
+    ) -> Result<Written, sqlx::Error> {
+        // The statement for an outcome with one row does that itself.
+        if !matches!(self.record, CompletionRecord::Claim { .. }) || self.only_row().is_none() {
+            SharedTransactions::verify(&mut transaction).await?;
+        }
+        match self.write(&mut transaction).await {
+            Ok(written @ Written::Committed(..)) => shared.commit(transaction).await.map(|()| written),
+            other => transaction.noted(other),
+        }
+    }
+
     /// Writes the commit in the handler's transaction. If a lock stays unavailable, the handler's writes are kept for the next call.
     async fn write_with_handler<D: SqlDatabase>(
         mut self,
@@ -215,6 +236,16 @@ impl CommitAttempt<'_> {
         self,
         transaction: &mut LaneConnection<D>,
     ) -> Result<Written, sqlx::Error> {
+        if let (CompletionRecord::Claim { key, holder, outcome, retention }, Some(row)) =
+            (self.record, self.only_row())
+        {
+            let completion = claims::completion(key, &holder, outcome, retention);
+            match complete_and_append(transaction, completion, self.outbox, row).await? {
+                Completed::Appended(receipt) => return Ok(Written::Committed(0, vec![receipt])),
+                Completed::Full => return Ok(Written::Rejected(SplitCommit::Full)),
+                Completed::NotHeld => {} // the separate statements find out why
+            }
+        }
         // Usually the slots are locked last, because other commits wait for them.
         let appended =
             if self.is_slow && !self.is_lost { Some(self.append(transaction).await?) } else { None };
@@ -232,6 +263,15 @@ impl CommitAttempt<'_> {
         };
         Ok(receipts
             .map_or(Written::Rejected(SplitCommit::Full), |receipts| Written::Committed(version, receipts)))
+    }
+
+    /// The only row and its slot, if they can be written in the statement of the outcome.
+    fn only_row(&self) -> Option<(u16, &StagedRow)> {
+        let is_usual = !self.is_lost && !self.is_slow && !self.defers && self.outbox.rows_max > 0;
+        match self.slots.first_key_value().filter(|_| is_usual && self.slots.len() == 1)? {
+            (&slot, rows) if rows.len() == 1 => Some((slot, &rows[0])),
+            _ => None,
+        }
     }
 
     async fn append<D: SqlDatabase>(

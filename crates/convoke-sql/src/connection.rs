@@ -10,9 +10,10 @@ use sqlx_core::transaction::TransactionManager;
 use tokio::time::timeout;
 
 use crate::{
-    database::SqlDatabase,
+    database::{IDLE_MAX, SqlDatabase},
     error::{ErrorCause, cause, describe, ends_connection, no_response},
-    lane::Lane,
+    lane::{Access, Lane},
+    shared_transaction::{Group, Stopwatch},
     turns::Turn,
 };
 
@@ -32,12 +33,25 @@ pub struct LaneConnection<D: SqlDatabase> {
     pub(crate) schema: Option<Arc<str>>,
     /// The turns that a handler took before that of the lane.
     pub(crate) handler_turns: [Turn; 3],
+    /// The handlers that share the transaction. A rollback undoes only the running one, and commits the others.
+    pub(crate) group: Option<Box<Group>>,
+    pub(crate) stopwatch: Option<Stopwatch>,
 }
 
 impl<D: SqlDatabase> LaneConnection<D> {
     pub(crate) fn new(lane: Lane<D>, connection: PoolConnection<D>, turn: Turn) -> Self {
         let (connection, handler_turns) = (Some(connection), [None, None, None]);
-        Self { connection, lane, turn, in_transaction: false, broken: None, schema: None, handler_turns }
+        Self {
+            connection,
+            lane,
+            turn,
+            in_transaction: false,
+            broken: None,
+            schema: None,
+            handler_turns,
+            group: None,
+            stopwatch: None,
+        }
     }
 
     /// Begins a transaction with this statement.
@@ -48,16 +62,30 @@ impl<D: SqlDatabase> LaneConnection<D> {
         begun.inspect_err(|error| self.note_error(error))
     }
 
+    /// Begins a transaction if a single statement needs one.
+    pub(crate) async fn begin_if_needed(&mut self, access: Access) -> Result<(), sqlx::Error> {
+        match self.lane.transaction_for(access) {
+            Some(durability) => self.begin(D::begin(durability, IDLE_MAX)).await,
+            None => Ok(()),
+        }
+    }
+
     /// Commits the transaction, if there is one.
     pub(crate) async fn commit(&mut self) -> Result<(), sqlx::Error> {
         if self.in_transaction {
             D::TransactionManager::commit(self).await?;
             self.in_transaction = false;
+            if let Some(mut group) = self.group.take() {
+                group.note_commit();
+            }
         }
         Ok(())
     }
 
     pub(crate) async fn rollback(mut self) -> Result<(), sqlx::Error> {
+        if self.group.is_some() {
+            return Ok(()); // the drop does it, before the writer runs anything else
+        }
         let ended = within::<D, _>(D::TransactionManager::rollback(&mut self)).await;
         self.in_transaction = ended.is_err();
         self.noted(ended)
@@ -111,6 +139,12 @@ impl<D: SqlDatabase> DerefMut for LaneConnection<D> {
 impl<D: SqlDatabase> Drop for LaneConnection<D> {
     fn drop(&mut self) {
         let Some(mut connection) = self.connection.take() else { return };
+        if let Some(group) = self.group.take().filter(|group| group.has_finished()) {
+            let mut rest = Self::new(self.lane.clone(), connection, self.turn.take());
+            (rest.in_transaction, rest.broken) = (true, self.broken.take());
+            tokio::spawn(group.commit_finished(rest));
+            return;
+        }
         if self.in_transaction {
             D::TransactionManager::start_rollback(&mut connection);
         }

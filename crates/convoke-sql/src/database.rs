@@ -15,7 +15,6 @@ use crate::{
     Config,
     check::Examined,
     connection::LaneConnection,
-    group_commit::ClaimUpdate,
     outbox_append::append_slot_by_slot,
     statement::{Dialect, Statement},
 };
@@ -85,13 +84,13 @@ pub trait SqlDatabase: Database + Sized {
     /// The statement that gives a handler's transaction the timeouts of the stores, and sets the savepoint `convoke`.
     #[doc(hidden)]
     fn begin_commit(idle_max: Duration) -> Option<SqlStr>;
-    /// Updates claims in one statement, and returns the indexes of the updates that it stored.
+    /// Runs one statement whose parameters are arrays. A database without arrays returns no rows.
     #[doc(hidden)]
-    fn update_claims<'a>(
-        _connection: &'a mut LaneConnection<Self>,
-        _durability: Durability,
-        _updates: &'a [ClaimUpdate],
-    ) -> BoxFuture<'a, Result<Vec<usize>, sqlx::Error>> {
+    fn fetch_batch<'a>(
+        _connection: &'a mut Self::Connection,
+        _sql: &'static str,
+        _columns: Vec<SqlColumn<'a>>,
+    ) -> BoxFuture<'a, Result<Vec<StoredRow>, sqlx::Error>> {
         Box::pin(async { Ok(Vec::new()) })
     }
     /// Appends rows to the outbox, and returns the reservation of each slot in ascending order. If a slot is full, there are fewer
@@ -164,6 +163,32 @@ impl SqlValue<'_> {
     }
 }
 
+/// An array parameter of a statement.
+#[doc(hidden)]
+#[derive(Debug)]
+pub enum SqlColumn<'a> {
+    /// Whole numbers.
+    Numbers(Vec<i64>),
+    /// Texts.
+    Texts(Vec<&'a str>),
+    /// Strings of bytes.
+    Bytes(Vec<&'a [u8]>),
+}
+
+impl<'a> SqlColumn<'a> {
+    pub(crate) fn numbers<T>(batch: &'a [T], value: impl Fn(&'a T) -> i64) -> Self {
+        Self::Numbers(batch.iter().map(value).collect())
+    }
+
+    pub(crate) fn texts<T>(batch: &'a [T], value: impl Fn(&'a T) -> &'a str) -> Self {
+        Self::Texts(batch.iter().map(value).collect())
+    }
+
+    pub(crate) fn bytes<T>(batch: &'a [T], value: impl Fn(&'a T) -> &'a [u8]) -> Self {
+        Self::Bytes(batch.iter().map(value).collect())
+    }
+}
+
 /// A time in milliseconds, as columns hold it.
 pub(crate) fn millis(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX / 4)
@@ -181,6 +206,20 @@ impl StoredRow {
     /// The number column at this index. Columns of bytes and of text are not counted.
     pub(crate) fn number(&self, index: usize) -> i64 {
         self.numbers.get(index).copied().unwrap_or_default()
+    }
+
+    /// Removes the first number column.
+    pub(crate) fn take_first_number(&mut self) -> i64 {
+        if self.numbers.is_empty() { 0 } else { self.numbers.remove(0) }
+    }
+
+    pub(crate) fn is_blank(&self) -> bool {
+        self.numbers.is_empty() && !self.has_bytes()
+    }
+
+    /// Returns `true` if a column of bytes or text is not empty.
+    pub(crate) fn has_bytes(&self) -> bool {
+        self.bytes.iter().any(|bytes| !bytes.is_empty())
     }
 
     /// The number as one that is never negative.

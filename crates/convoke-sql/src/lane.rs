@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::{
     check::Server,
     connection::{LaneConnection, within},
-    database::{ConnectOptions, Durability, IDLE_MAX, SqlDatabase, SqlValue, StoredRow},
+    database::{ConnectOptions, Durability, SqlDatabase, SqlValue, StoredRow},
     error::{NO_RESPONSE, unavailable},
     shared_writes::SharedWrites,
     statement::Statement,
@@ -40,6 +40,14 @@ pub(crate) fn queue_deadline<D: SqlDatabase>() -> Instant {
 pub(crate) enum Access {
     Read,
     Write(Durability),
+}
+
+impl Access {
+    /// The text of a statement that runs by itself.
+    pub(crate) fn text_of<D: SqlDatabase>(self, statement: &'static Statement) -> &'static str {
+        let unsynced = (self == Self::Write(Durability::Async)).then(|| statement.unsynced_text(&D::DIALECT));
+        unsynced.flatten().unwrap_or_else(|| statement.text(&D::DIALECT))
+    }
 }
 
 /// A pool and its queue. Cloning is cheap.
@@ -104,16 +112,15 @@ impl<D: SqlDatabase> Lane<D> {
         statement: &'static Statement,
         values: &[SqlValue<'_>],
     ) -> Result<Vec<StoredRow>, sqlx::Error> {
-        let unsynced =
-            (access == Access::Write(Durability::Async)).then(|| statement.unsynced_text(&D::DIALECT));
-        let text = unsynced.flatten().unwrap_or_else(|| statement.text(&D::DIALECT));
+        let text = access.text_of::<D>(statement);
         let by = by.unwrap_or_else(queue_deadline::<D>);
         if let (true, Access::Write(durability)) = (D::ONE_WRITER, access)
             && let Some(rows) = self.write_together(durability, by, text, values).await?
         {
             return Ok(rows);
         }
-        let mut connection = self.open(access, by).await?;
+        let mut connection = self.acquire(by).await?;
+        connection.begin_if_needed(access).await?;
         let rows = within::<D, _>(async {
             let rows = D::fetch(&mut connection, text, values).await?;
             connection.commit().await.map(|()| rows)
@@ -122,21 +129,16 @@ impl<D: SqlDatabase> Lane<D> {
         connection.noted(rows)
     }
 
-    /// Returns a connection for one statement. It is in a transaction if the statement needs one.
-    pub(crate) async fn open(&self, access: Access, by: Instant) -> Result<LaneConnection<D>, sqlx::Error> {
-        let mut connection = self.acquire(by).await?;
+    /// Returns the durability of the transaction that a single statement needs, if it needs one.
+    pub(crate) fn transaction_for(&self, access: Access) -> Option<Durability> {
         // Only a transaction can have a lock timeout that is safe behind a pooler. Without one, statements that wait for a lock
         // look like dead connections, and their replacements pile up on the server.
         let is_guarded = !D::ONE_WRITER && self.problem().is_some();
         let has_snapshots = self.0.server.get().is_some_and(|server| server.has_snapshots);
         match access {
-            Access::Read if is_guarded => connection.begin(D::begin(Durability::Async, IDLE_MAX)).await?,
-            Access::Write(durability) if is_guarded || has_snapshots || D::ONE_WRITER => {
-                connection.begin(D::begin(durability, IDLE_MAX)).await?;
-            }
-            _ => {}
+            Access::Read => is_guarded.then_some(Durability::Async),
+            Access::Write(durability) => (is_guarded || has_snapshots || D::ONE_WRITER).then_some(durability),
         }
-        Ok(connection)
     }
 
     /// Waits for a connection. Every error counts as an unavailable database, because credentials and limits can change.

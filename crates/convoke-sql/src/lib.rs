@@ -22,7 +22,9 @@
 
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod any;
+mod batch_queue;
 mod check;
+mod claim_batch;
 mod claims;
 mod cleanup;
 mod commit;
@@ -39,10 +41,12 @@ mod outbox;
 mod outbox_admin;
 mod outbox_append;
 mod outbox_drain;
+mod outbox_settle;
 mod probe;
 mod projection;
 mod renewal;
 mod session;
+mod shared_transaction;
 mod shared_writes;
 mod statement;
 mod step;

@@ -21,6 +21,7 @@ use crate::{
     database::{Durability, SqlDatabase, SqlValue, StoredRow, fetch},
     deferred::deferred_scope,
     error::store_error,
+    outbox_settle::SettledSlot,
     projection::SqlProjections,
     statement::Statement,
     transaction::HandlerTransaction,
@@ -62,22 +63,6 @@ static SETTLE: Statement = Statement::new(
         lease_until = CASE WHEN waiting = $5 THEN 0 ELSE {now} + $7 END
     WHERE scope = $1 AND slot = $2 AND relay = $3 AND fence = $4
     RETURNING waiting, set_aside, fence",
-);
-/// Removes published rows and subtracts them, if the relay still has the slot.
-static SETTLE_PUBLISHED: Statement = Statement::new(
-    "WITH held AS (
-        SELECT fence FROM convoke_slots
-        WHERE scope = $1 AND slot = $2 AND relay = $4 AND fence = $5 FOR UPDATE
-    ), removed AS (
-        DELETE FROM convoke_outbox WHERE scope = $1 AND slot = $2 AND problem = '' AND place IN ({numbers})
-            AND EXISTS (SELECT FROM held)
-        RETURNING place
-    )
-    UPDATE convoke_slots SET
-        waiting = waiting - (SELECT count(*) FROM removed),
-        lease_until = CASE WHEN waiting = (SELECT count(*) FROM removed) THEN 0 ELSE {now} + $6 END
-    WHERE scope = $1 AND slot = $2 AND relay = $4 AND fence = $5
-    RETURNING waiting, set_aside",
 );
 static GIVE_BACK: Statement = Statement::new(
     "UPDATE convoke_slots SET lease_until = 0
@@ -146,16 +131,21 @@ impl<D: SqlDatabase> OutboxStore for Stores<D> {
     ) -> BoxFuture<'a, Result<SlotState, StoreError>> {
         Box::pin(async move {
             let key = [SqlValue::Text(&outbox.scope), SqlValue::Number(slot_lease.slot.into())];
-            let settled = if D::WRITES_IN_WITH && rows.iter().all(|row| row.set_aside.is_none()) {
+            let settled = if rows.iter().all(|row| row.set_aside.is_none()) {
                 self.settle_published(outbox, slot_lease, rows).await?
             } else {
                 let mut transaction = self.begin_writing(Durability::Async).await.map_err(store_error)?;
                 let settled =
                     within::<D, _>(Self::settle_rows(&mut transaction, outbox, slot_lease, rows)).await;
-                transaction.noted(settled).map_err(store_error)?
+                let settled = transaction.noted(settled).map_err(store_error)?;
+                settled.map(|[waiting, set_aside]| SettledSlot { waiting, set_aside, rows: None })
             };
-            if let Some([waiting, set_aside]) = settled {
-                return self.slot_state(outbox, key, waiting, set_aside, Some(slot_lease.fence)).await;
+            if let Some(SettledSlot { waiting, set_aside, rows }) = settled {
+                let fence = Some(slot_lease.fence);
+                return match rows.filter(|rows| rows.len() <= outbox.batch_max) {
+                    Some(rows) => state_with(rows, waiting, set_aside, fence),
+                    None => self.slot_state(outbox, key, waiting, set_aside, fence).await,
+                };
             }
             let [waiting, set_aside] = self.slot_counts(&outbox.scope, slot_lease.slot).await?;
             self.slot_state(outbox, key, waiting, set_aside, None).await
@@ -242,20 +232,6 @@ impl<D: SqlDatabase> Stores<D> {
         Ok(Some([settled.count(0), settled.count(1)]))
     }
 
-    /// Does the work of [`settle_rows`](Self::settle_rows) in one statement, when the broker has taken all rows.
-    async fn settle_published(
-        &self,
-        outbox: &RelaySettings,
-        slot_lease: SlotLease,
-        rows: &[RowResult],
-    ) -> Result<Option<[u64; 2]>, StoreError> {
-        let [scope, slot, relay, fence] = held_slot(outbox, slot_lease);
-        let places = published_places(rows);
-        let values = [scope, slot, SqlValue::Text(&places), relay, fence, SqlValue::millis(outbox.lease)];
-        let settled = self.write(&SETTLE_PUBLISHED, &values).await?;
-        Ok(settled.first().map(|settled| [settled.count(0), settled.count(1)]))
-    }
-
     /// The state of a slot, with its oldest rows for the relay that holds it under this fence.
     async fn slot_state(
         &self,
@@ -270,18 +246,28 @@ impl<D: SqlDatabase> Stores<D> {
         }
         let rows_max = if fence.is_some() { SqlValue::count(outbox.batch_max) } else { SqlValue::count(1) };
         let found = self.read(&ROWS, &[scope, slot, rows_max]).await.map_err(store_error)?;
-        let oldest = found.first().map(|row| Duration::from_millis(row.count(1)));
-        let row = |mut row: StoredRow| {
-            let (place, id, bytes) = (row.number(0).to_string(), row.uuid(0)?, row.bytes(1).into());
-            Ok((place, StagedRow { id, bytes }))
-        };
-        let rows = found.into_iter().map(row).collect::<Result<Vec<_>, StoreError>>()?;
-        let batch = fence.filter(|_| !rows.is_empty()).map(|fence| RowBatch { fence, rows });
-        Ok(SlotState { waiting, oldest, set_aside, batch })
+        state_with(found, waiting, set_aside, fence)
     }
 }
 
-fn held_slot(outbox: &RelaySettings, slot_lease: SlotLease) -> [SqlValue<'_>; 4] {
+/// The state of a slot whose oldest rows were read as by [`ROWS`].
+fn state_with(
+    found: Vec<StoredRow>,
+    waiting: u64,
+    set_aside: u64,
+    fence: Option<u64>,
+) -> Result<SlotState, StoreError> {
+    let oldest = found.first().map(|row| Duration::from_millis(row.count(1)));
+    let row = |mut row: StoredRow| {
+        let (place, id, bytes) = (row.number(0).to_string(), row.uuid(0)?, row.bytes(1).into());
+        Ok((place, StagedRow { id, bytes }))
+    };
+    let rows = found.into_iter().map(row).collect::<Result<Vec<_>, StoreError>>()?;
+    let batch = fence.filter(|_| !rows.is_empty()).map(|fence| RowBatch { fence, rows });
+    Ok(SlotState { waiting, oldest, set_aside, batch })
+}
+
+pub(crate) fn held_slot(outbox: &RelaySettings, slot_lease: SlotLease) -> [SqlValue<'_>; 4] {
     [
         SqlValue::Text(&outbox.scope),
         SqlValue::Number(slot_lease.slot.into()),
@@ -291,7 +277,7 @@ fn held_slot(outbox: &RelaySettings, slot_lease: SlotLease) -> [SqlValue<'_>; 4]
 }
 
 /// The places of the rows that the broker has taken, as a list in JSON.
-fn published_places(rows: &[RowResult]) -> String {
+pub(crate) fn published_places(rows: &[RowResult]) -> String {
     let published = rows.iter().filter(|row| row.set_aside.is_none()).map(|row| &*row.place);
     format!("[{}]", published.collect::<Vec<_>>().join(","))
 }

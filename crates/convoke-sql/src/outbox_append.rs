@@ -6,6 +6,7 @@ use convoke_core::backend::outbox::{CommitReceipt, RelayOwner, RelaySettings, Ro
 use crate::{
     connection::LaneConnection,
     database::{SqlDatabase, SqlValue, StoredRow, fetch},
+    shared_transaction::verify,
     statement::Statement,
 };
 
@@ -51,6 +52,42 @@ static RESERVE_AND_INSERT: Statement = Statement::new(concat!(
     )
     SELECT * FROM reserved",
 ));
+/// Stores the outcome of the claim `$9` to `$15`. It returns a row if it did.
+macro_rules! complete {
+    () => {
+        "UPDATE convoke_claims SET state = $13, answer = $14, lease_until = 0, keep_until = {now} + $15
+        WHERE scope = $9 AND key = $10 AND owner = $11 AND fence = $12 AND state = 0"
+    };
+}
+/// Stores an outcome and does the work of [`RESERVE_AND_INSERT`]. Its last row is the reservation, or zeros if the slot is full. It
+/// returns no row if the claim is not held.
+static COMPLETE_AND_INSERT: Statement = Statement::new(concat!(
+    "WITH completed AS (",
+    complete!(),
+    " RETURNING 0), reserved (place, waiting, fence, lease_left, slot) AS (",
+    reserve!("SELECT $1, $2, $3, $3, 0, $4, 1, {now} + $5 FROM completed"),
+    "), inserted AS (
+        INSERT INTO convoke_outbox (scope, slot, place, id, message, stored_at)
+        SELECT $1, $2, place, $7, $8, {now} FROM reserved
+    )
+    SELECT coalesce(place, 0), coalesce(waiting, 0), coalesce(fence, 0), coalesce(lease_left, 0)
+    FROM completed LEFT JOIN reserved ON true",
+));
+/// [`COMPLETE_AND_INSERT`] for SQLite, where `changes()` counts the rows of the statement before.
+macro_rules! complete_and_insert_in_steps {
+    () => {
+        concat!(
+            complete!(),
+            "; SELECT 0 WHERE changes() > 0; ",
+            reserve!("SELECT $1, $2, $3, $3, 0, $4, 1, {now} + $5 WHERE changes() > 0"),
+            "; INSERT INTO convoke_outbox (scope, slot, place, id, message, stored_at)
+            SELECT $1, $2, last_place, $7, $8, {now} FROM convoke_slots WHERE scope = $1 AND slot = $2 AND changes() > 0",
+        )
+    };
+}
+static COMPLETE_AND_INSERT_IN_STEPS: Statement = Statement::new(complete_and_insert_in_steps!());
+static VERIFY_COMPLETE_AND_INSERT: Statement =
+    Statement::new(concat!(verify!(), "; ", complete_and_insert_in_steps!()));
 /// Appends any number of rows in one round trip, which keeps the slots locked briefly. The arrays have one element per row, and
 /// `$3` counts the rows that follow it in its slot. The first `ORDER BY` is the lock order.
 #[cfg(feature = "postgres")]
@@ -85,19 +122,67 @@ pub(crate) async fn append<D: SqlDatabase>(
     if reserved.len() < slots.len() {
         return Ok(None);
     }
-    let receipts = slots.iter().zip(reserved).map(|((&slot, rows), reserved)| {
-        let (waiting, fence, lease_left) = (reserved.count(1), reserved.count(2), reserved.number(3));
-        let relay = if waiting == rows.len() as u64 {
-            let places = places(&reserved, rows.len()).map(|place| place.to_string()).collect();
-            RelayOwner::Yours { fence, places }
-        } else if lease_left > 0 {
-            RelayOwner::Others
-        } else {
-            RelayOwner::Take
-        };
-        CommitReceipt { version: 0, slot, waiting, relay }
-    });
+    let receipts =
+        slots.iter().zip(reserved).map(|((&slot, rows), reserved)| receipt(slot, rows.len(), &reserved));
     Ok(Some(receipts.collect()))
+}
+
+/// The result of [`complete_and_append`].
+pub(crate) enum Completed {
+    Appended(CommitReceipt),
+    /// The caller must roll back.
+    Full,
+    /// Nothing was written, because the claim is not held.
+    NotHeld,
+}
+
+/// Stores the outcome of a claim and appends one row, in one round trip. Most commits need no more.
+pub(crate) async fn complete_and_append<D: SqlDatabase>(
+    connection: &mut LaneConnection<D>,
+    completion: [SqlValue<'_>; 7],
+    outbox: &RelaySettings,
+    (slot, row): (u16, &StagedRow),
+) -> Result<Completed, sqlx::Error> {
+    let row = [SqlValue::Bytes(row.id.as_bytes()), SqlValue::Bytes(&row.bytes)];
+    let values = [&reservation(outbox, slot, 1)[..], &row, &completion].concat();
+    let statement = match connection.group {
+        Some(_) => &VERIFY_COMPLETE_AND_INSERT,
+        None if D::WRITES_IN_WITH => &COMPLETE_AND_INSERT,
+        None => &COMPLETE_AND_INSERT_IN_STEPS,
+    };
+    let mut rows = fetch::<D>(connection, statement, &values).await?;
+    if let Some(group) = &mut connection.group {
+        group.take_verification(&mut rows);
+    }
+    Ok(match rows.pop() {
+        Some(reserved) if reserved.count(1) > 0 => Completed::Appended(receipt(slot, 1, &reserved)),
+        Some(_) => Completed::Full,
+        None => Completed::NotHeld,
+    })
+}
+
+fn receipt(slot: u16, count: usize, reserved: &StoredRow) -> CommitReceipt {
+    let (waiting, fence, lease_left) = (reserved.count(1), reserved.count(2), reserved.number(3));
+    let relay = if waiting == count as u64 {
+        RelayOwner::Yours { fence, places: places(reserved, count).map(|place| place.to_string()).collect() }
+    } else if lease_left > 0 {
+        RelayOwner::Others
+    } else {
+        RelayOwner::Take
+    };
+    CommitReceipt { version: 0, slot, waiting, relay }
+}
+
+/// The values of [`RESERVE`].
+fn reservation(outbox: &RelaySettings, slot: u16, count: usize) -> [SqlValue<'_>; 6] {
+    [
+        SqlValue::Text(&outbox.scope),
+        SqlValue::Number(slot.into()),
+        SqlValue::count(count),
+        SqlValue::Bytes(outbox.relay.as_bytes()),
+        SqlValue::millis(outbox.lease),
+        SqlValue::Number(rows_max(outbox)),
+    ]
 }
 
 /// Implements [`SqlDatabase::append_rows`] with statements that every database has.
@@ -106,12 +191,9 @@ pub(crate) async fn append_slot_by_slot<D: SqlDatabase>(
     outbox: &RelaySettings,
     slots: &RowsBySlot,
 ) -> Result<Vec<StoredRow>, sqlx::Error> {
-    let (scope, relay) = (SqlValue::Text(&outbox.scope), SqlValue::Bytes(outbox.relay.as_bytes()));
-    let (lease, rows_max) = (SqlValue::millis(outbox.lease), SqlValue::Number(rows_max(outbox)));
     let mut reservations = Vec::with_capacity(slots.len());
     for (&slot, rows) in slots {
-        let mut values =
-            vec![scope, SqlValue::Number(slot.into()), SqlValue::count(rows.len()), relay, lease, rows_max];
+        let mut values = reservation(outbox, slot, rows.len()).to_vec();
         let (reserve, rows) = match &rows[..] {
             [row] if D::WRITES_IN_WITH => {
                 values.extend([SqlValue::Bytes(row.id.as_bytes()), SqlValue::Bytes(&row.bytes)]);

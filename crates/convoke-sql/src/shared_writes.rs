@@ -1,7 +1,7 @@
 //! Group commit for a database with one writer: statements that wait for it share one transaction, and so one sync of the disk.
 //!
 //! If each took its own turn, a round of claims on a slow disk would outlast the leases that wait behind it.
-use std::mem;
+use std::{collections::BTreeMap, fmt::Write as _, mem, ptr};
 
 use convoke_core::backend::sync::Mutex;
 use tokio::{
@@ -16,6 +16,11 @@ use crate::{
     error::no_response,
     lane::Lane,
 };
+
+/// The most statements with the same text that are sent to the writer's thread at once. Waking it costs more than a statement.
+const REPEATS_MAX: usize = 8;
+/// Follows each repeated statement. No other statement returns a blank row.
+const SEPARATOR: &str = "; SELECT '';";
 
 /// The statements of the next transaction. There is one for each waiting caller.
 #[derive(Default)]
@@ -62,6 +67,8 @@ impl<D: SqlDatabase> Lane<D> {
         let connection = self.acquire(by).await;
         let mut writes = mem::take(&mut *self.shared_writes().0.lock());
         writes.retain(|write| !write.caller.is_closed());
+        // The callers wait concurrently, so any order is right.
+        writes.sort_by_key(|write| write.text.as_ptr());
         let Ok(mut connection) = connection else { return };
         let written = within::<D, _>(write_all(&mut connection, &writes)).await;
         match connection.noted(written) {
@@ -84,11 +91,48 @@ async fn write_all<D: SqlDatabase>(
         .begin(D::begin(if is_synced { Durability::Synced } else { Durability::Async }, IDLE_MAX))
         .await?;
     let mut results = Vec::with_capacity(writes.len());
-    for write in writes {
-        let values: Vec<_> = write.values.iter().map(OwnedValue::borrowed).collect();
-        results.push(D::fetch(connection, write.text, &values).await?);
+    for mut equal in writes.chunk_by(|one, next| ptr::eq(one.text, next.text)) {
+        while !equal.is_empty() {
+            // Powers of two keep the number of prepared statements small.
+            let (some, rest) = equal.split_at(1 << equal.len().min(REPEATS_MAX).ilog2());
+            results.extend(write_equal(connection, some).await?);
+            equal = rest;
+        }
     }
     connection.commit().await.map(|()| results)
+}
+
+/// Runs statements that have the same text in one call, and returns the rows of each.
+async fn write_equal<D: SqlDatabase>(
+    connection: &mut LaneConnection<D>,
+    writes: &[QueuedWrite],
+) -> Result<Vec<Vec<StoredRow>>, sqlx::Error> {
+    let values: Vec<_> = writes.iter().flat_map(|write| &write.values).map(OwnedValue::borrowed).collect();
+    if let [write] = writes {
+        return Ok(vec![D::fetch(connection, write.text, &values).await?]);
+    }
+    let text = repeated(writes[0].text, writes[0].values.len(), writes.len());
+    let mut rows = D::fetch(connection, text, &values).await?.into_iter();
+    Ok(writes.iter().map(|_| rows.by_ref().take_while(|row| !row.is_blank()).collect()).collect())
+}
+
+/// Repeats a statement, and gives each copy its own parameters.
+fn repeated(text: &'static str, parameters: usize, times: usize) -> &'static str {
+    static KNOWN: Mutex<BTreeMap<(&str, usize), &str>> = Mutex::new(BTreeMap::new());
+    KNOWN.lock().entry((text, times)).or_insert_with(|| {
+        let mut all = String::new();
+        for copy in 0..times {
+            let mut parts = text.split('$');
+            all.extend(parts.next());
+            for part in parts {
+                let rest = part.trim_start_matches(|digit: char| digit.is_ascii_digit());
+                let number: usize = part[..part.len() - rest.len()].parse().unwrap_or_default();
+                let _ = write!(all, "${}{rest}", number + copy * parameters); // a string cannot fail
+            }
+            all.push_str(SEPARATOR);
+        }
+        all.leak()
+    })
 }
 
 impl From<&SqlValue<'_>> for OwnedValue {

@@ -36,7 +36,7 @@ pub struct Dialect {
     pub(crate) history_size: &'static str,
     /// Locks the rows of a `SELECT`, and leaves out those that another transaction has locked.
     pub(crate) skip_locked: &'static str,
-    /// Stand before and behind a statement that returns something, and have it wait for no disk.
+    /// Stand before and behind a statement that ends in a list of columns or tables, and have it wait for no disk.
     pub(crate) unsynced: Option<[&'static str; 2]>,
 }
 

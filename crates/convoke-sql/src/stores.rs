@@ -12,22 +12,26 @@ use tracing::warn;
 
 use crate::{
     Config, Error, ErrorKind,
+    batch_queue::BatchQueue,
     check::{Server, examine},
+    claim_batch::{AskedClaim, CLAIM_WAIT_MAX},
     cleanup::remove_expired,
     connection::LaneConnection,
     database::{Durability, IDLE_MAX, SqlDatabase, SqlValue, StoredRow},
     error::store_error,
-    group_commit::UpdateQueue,
+    group_commit::{ClaimUpdate, OUTCOME_WAIT_MAX},
     lane::{Access, Lane, queue_deadline},
+    outbox_settle::{PublishedRows, SETTLE_WAIT_MAX},
     probe::Probe,
     projection::ProjectionState,
     session::WatchedHandlers,
+    shared_transaction::SharedTransactions,
     statement::Statement,
     turns::{HandlerTurns, NamedTurns},
 };
 
-/// The claims of one scope that may share a transaction on SQLite. A handler's transaction runs between two such rounds, so with few,
-/// a burst of claims would wait for longer than their lease.
+/// The claims of one scope that may share a batch on Postgres, or a transaction on SQLite. There, a handler's transaction runs between
+/// two such rounds, so with few, a burst of claims would wait for longer than their lease.
 const CLAIMS_PER_ROUND: u32 = 64;
 
 /// Idempotency, inbox and outbox stores in your service's database. Cloning is cheap and shares the
@@ -44,8 +48,12 @@ pub(crate) struct SqlStoresInner<D: SqlDatabase> {
     pub(crate) lanes: Lanes<D>,
     pub(crate) claim_turns: NamedTurns,
     pub(crate) handler_turns: HandlerTurns,
-    pub(crate) outcome_queue: UpdateQueue,
-    pub(crate) lease_queue: UpdateQueue,
+    pub(crate) batched_claim_turns: NamedTurns,
+    pub(crate) claim_queue: BatchQueue<AskedClaim>,
+    pub(crate) outcome_queue: BatchQueue<ClaimUpdate>,
+    pub(crate) lease_queue: BatchQueue<ClaimUpdate>,
+    pub(crate) settle_queue: BatchQueue<PublishedRows>,
+    pub(crate) shared_transactions: SharedTransactions<D>,
     pub(crate) watched_handlers: WatchedHandlers,
     pub(crate) probe: Probe,
     pub(crate) projections: ProjectionState,
@@ -139,8 +147,12 @@ impl<D: SqlDatabase> Stores<D> {
                 lanes.statements.size()
             }),
             handler_turns: HandlerTurns::new(lanes.handlers.size()),
-            outcome_queue: UpdateQueue::for_outcomes(lanes.outcomes.clone()),
-            lease_queue: UpdateQueue::for_leases(lanes.renewals.clone()),
+            batched_claim_turns: NamedTurns::new(CLAIMS_PER_ROUND),
+            claim_queue: BatchQueue::start(&lanes.statements, CLAIM_WAIT_MAX),
+            outcome_queue: BatchQueue::start(&lanes.outcomes, OUTCOME_WAIT_MAX),
+            lease_queue: BatchQueue::start(&lanes.renewals, D::ANSWER_TIMEOUT),
+            settle_queue: BatchQueue::start(&lanes.statements, SETTLE_WAIT_MAX),
+            shared_transactions: SharedTransactions::new(),
             watched_handlers: WatchedHandlers::default(),
             probe: Probe::new(),
             projections: ProjectionState::default(),

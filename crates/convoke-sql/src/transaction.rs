@@ -204,7 +204,8 @@ impl<D: SqlDatabase> Stores<D> {
             cx.recognize_outages(is_outage);
             return HandlerTransaction::borrow(lent, self);
         }
-        let (transaction, session) = self.begin_for(cx).await?;
+        let (mut transaction, session) = self.begin_for(cx).await?;
+        transaction.stopwatch = self.inner.shared_transactions.stopwatch(cx);
         let handed_over = Arc::new(HandlerTransaction {
             stage: Mutex::new(TransactionStage::InUse),
             is_used: false.into(),
@@ -225,14 +226,22 @@ impl<D: SqlDatabase> Stores<D> {
         let (mut since, lane) = (Instant::now(), &self.inner.lanes.handlers);
         let by = since + cx.remaining() / 10 * 9;
         self.checked().await.map_err(store_error)?;
+        let shared = &self.inner.shared_transactions;
+        let waiting = shared.line_up(cx);
         let turns = lane.wait(by, self.inner.handler_turns.take(cx)).await.map_err(store_error)?;
+        let may_share = waiting.map(drop).is_some();
+        if may_share && shared.has_parked() {
+            end_wait(cx, &mut since, by).await?;
+            if let Some(mut connection) = shared.join().await {
+                connection.handler_turns = turns;
+                return Ok((connection, None));
+            }
+        }
+        shared.end_parked();
         let mut is_retry = false;
         loop {
             let mut connection = lane.acquire(by).await.map_err(store_error)?;
-            if !matches!(timeout_at(by, cx.keep_rate_after(since.elapsed())).await, Ok(Ok(()))) {
-                return Err(StoreError::unavailable("the handler's connection came too late for its rate"));
-            }
-            cx.discount_wait(std::mem::replace(&mut since, Instant::now()).elapsed());
+            end_wait(cx, &mut since, by).await?;
             let open_max = cx.remaining() + COMMIT_MARGIN;
             if let Some((key, fence)) = cx.claim_key().zip(cx.fence()).filter(|_| self.has_snapshots()) {
                 self.extend_lease(key, fence, open_max).await?;
@@ -241,6 +250,9 @@ impl<D: SqlDatabase> Stores<D> {
                 Ok(()) => {
                     connection.handler_turns = turns;
                     connection.schema = self.inner.server.get().and_then(|server| server.schema.clone());
+                    if may_share {
+                        shared.open(&mut connection).await.map_err(store_error)?;
+                    }
                     let session = self.identify_session(&mut connection, cx, open_max).await;
                     return Ok((connection, session.map_err(store_error)?));
                 }
@@ -257,6 +269,15 @@ impl<D: SqlDatabase> Stores<D> {
             }
         }
     }
+}
+
+/// Waits for the handler's rate if the wait for a connection was long, and extends the handler's timeout by both waits.
+async fn end_wait(cx: &Context, since: &mut Instant, by: Instant) -> Result<(), StoreError> {
+    if !matches!(timeout_at(by, cx.keep_rate_after(since.elapsed())).await, Ok(Ok(()))) {
+        return Err(StoreError::unavailable("the handler's connection came too late for its rate"));
+    }
+    cx.discount_wait(std::mem::replace(since, Instant::now()).elapsed());
+    Ok(())
 }
 
 impl<D: SqlDatabase> Tx<D> {

@@ -5,15 +5,12 @@ mod pooler;
 use sqlx::{
     AssertSqlSafe, ConnectOptions as _, PgConnection, Postgres, SqlSafeStr as _,
     postgres::{PgConnectOptions, PgPoolOptions},
-    query_scalar, raw_sql,
+    raw_sql,
 };
 use tokio::time::timeout;
 
 use super::*;
-use crate::{
-    claims::stored_fence,
-    outbox_append::{RESERVE_AND_INSERT_ALL, rows_max},
-};
+use crate::outbox_append::{RESERVE_AND_INSERT_ALL, rows_max};
 
 /// The longest time that a statement waits for a lock on Convoke's tables.
 ///
@@ -26,37 +23,6 @@ const STATEMENTS_CACHED: usize = 100;
 const TRUSTED_IDLE: Duration = Duration::from_secs(1);
 /// The longest time that a connection may take to show that it works.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Updates a batch of claims, and returns the indexes of the updates that it stored. It skips a claim that another transaction has
-/// locked, because waiting for it would hold up the batch. Of two updates to one claim, it stores the later one.
-///
-/// The `INSERT` always conflicts, and so updates. An upsert always uses the primary key, whereas an `UPDATE .. FROM` that was planned
-/// while the table was small reads the whole table.
-static UPDATE_CLAIMS: Statement = Statement::new(
-    "WITH held AS (
-        SELECT DISTINCT ON (o.scope, o.key) o.*, c.* FROM unnest($1, $2, $3, $4, $5, $6, $7, $8, $9) WITH ORDINALITY
-            AS o (scope, key, owner, fence, state, answer, next_owner, lease, retention, position),
-        LATERAL (
-            SELECT attempt, message_id, fingerprint FROM convoke_claims
-            WHERE scope = o.scope AND key = o.key AND owner = o.owner AND fence = o.fence AND state = 0
-            FOR UPDATE SKIP LOCKED
-        ) c
-        ORDER BY o.scope, o.key, position DESC
-    ), stored AS (
-        INSERT INTO convoke_claims
-            (scope, key, state, owner, fence, attempt, message_id, fingerprint, answer, lease_until, keep_until)
-        SELECT scope, key, state, next_owner, fence, attempt, message_id, fingerprint, answer,
-            CASE WHEN lease > 0 THEN {now} + lease ELSE 0 END, {now} + lease + retention FROM held
-        ON CONFLICT (scope, key) DO UPDATE SET state = excluded.state, owner = excluded.owner, answer = excluded.answer,
-            lease_until = excluded.lease_until, keep_until = excluded.keep_until
-    )
-    SELECT unnest(ARRAY(SELECT position - 1 FROM held))",
-);
-
-/// One value of each update, for an array parameter.
-fn column<'a, T>(updates: &'a [ClaimUpdate], value: impl Fn(&'a ClaimUpdate) -> T) -> Vec<T> {
-    updates.iter().map(value).collect()
-}
 
 /// Returns `true` if the connection responds and leads to a primary.
 async fn can_write(connection: &mut PgConnection) -> bool {
@@ -113,7 +79,7 @@ impl SqlDatabase for Postgres {
         skip_locked: "FOR UPDATE SKIP LOCKED",
         unsynced: Some([
             "WITH unsynced AS MATERIALIZED (SELECT set_config('synchronous_commit', 'off', true)) ",
-            ", (SELECT count(*) FROM unsynced)",
+            ", (SELECT count(*) FROM unsynced) AS unsynced",
         ]),
     };
     const LABEL: &'static str = "postgres";
@@ -182,26 +148,17 @@ impl SqlDatabase for Postgres {
         Some(AssertSqlSafe(format!("{}; SAVEPOINT convoke", timeouts(idle_max))).into_sql_str())
     }
 
-    fn update_claims<'a>(
-        connection: &'a mut LaneConnection<Self>,
-        durability: Durability,
-        updates: &'a [ClaimUpdate],
-    ) -> BoxFuture<'a, Result<Vec<usize>, sqlx::Error>> {
-        let unsynced =
-            UPDATE_CLAIMS.unsynced_text(&Self::DIALECT).filter(|_| durability == Durability::Async);
-        let query = query_scalar::<_, i64>(unsynced.unwrap_or_else(|| UPDATE_CLAIMS.text(&Self::DIALECT)))
-            .bind(column(updates, |each| &*each.key.scope))
-            .bind(column(updates, |each| &*each.key.key))
-            .bind(column(updates, |each| &each.holder.owner.as_bytes()[..]))
-            .bind(column(updates, |each| stored_fence(&each.holder)))
-            .bind(column(updates, ClaimUpdate::state))
-            .bind(column(updates, ClaimUpdate::answer))
-            .bind(column(updates, ClaimUpdate::next_owner))
-            .bind(column(updates, |each| millis(each.lease())))
-            .bind(column(updates, |each| millis(each.retention)));
-        Box::pin(async move {
-            Ok(query.fetch_all(&mut **connection).await?.into_iter().flat_map(usize::try_from).collect())
-        })
+    fn fetch_batch<'a>(
+        connection: &'a mut PgConnection,
+        sql: &'static str,
+        columns: Vec<SqlColumn<'a>>,
+    ) -> BoxFuture<'a, Result<Vec<StoredRow>, sqlx::Error>> {
+        let query = columns.into_iter().fold(sqlx::query::<Self>(sql), |query, column| match column {
+            SqlColumn::Numbers(numbers) => query.bind(numbers),
+            SqlColumn::Texts(texts) => query.bind(texts),
+            SqlColumn::Bytes(bytes) => query.bind(bytes),
+        });
+        Box::pin(async move { query.fetch_all(connection).await?.iter().map(stored_row::<Self>).collect() })
     }
 
     fn append_rows<'a>(

@@ -199,6 +199,7 @@ async fn acquire<D: SqlDatabase>(stores: &Stores<D>) -> Result<LaneConnection<D>
     }
     let by = queue_deadline::<D>();
     let turns = lane.wait(by, inner.handler_turns.take_for_batch()).await?;
+    inner.shared_transactions.end_parked();
     let mut connection = lane.acquire(by).await?;
     connection.handler_turns = turns;
     connection.schema = inner.server.get().and_then(|server| server.schema.clone());

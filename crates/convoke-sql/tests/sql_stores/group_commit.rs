@@ -1,4 +1,6 @@
 //! Outcomes that are stored at the same time share a transaction, and none suffers from another.
+mod batches;
+
 use std::time::Duration;
 
 use convoke_core::backend::store::{
