@@ -20,7 +20,9 @@ use crate::{
 /// Commands, or transactions, at a time.
 const IN_FLIGHT: usize = 64;
 /// The share of a bare transaction's throughput that Postgres keeps at least. ADR 23 says where the rest goes.
-const RATIO_MIN: f64 = 0.35;
+const POSTGRES_RATIO_MIN: f64 = 0.7;
+/// SQLite makes up for its additional statements by committing several handlers together.
+const SQLITE_RATIO_MIN: f64 = 1.0;
 /// Connections to Postgres for the transactions of handlers, and for the bare ones.
 const CONNECTIONS: u32 = 32;
 /// The application's row, which each side writes.
@@ -36,15 +38,18 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
     let on_sqlite = place.run(Orders::on_sqlite(directory.path().join("orders.db")))?;
     let on_redis = place.run(Orders::on_redis(redis.url()))?;
     let bare = place.run(BareTransactions::connect(postgres.url()))?;
+    let bare_sqlite = place.run(BareTransactions::open(directory.path().join("bare.db")))?;
     let sides = vec![
         Side::new("convoke, postgres", |time| measure(&place, &on_postgres, time)),
         Side::new("bare transaction, postgres", |time| measure(&place, &bare, time)),
         Side::new("convoke, sqlite", |time| measure(&place, &on_sqlite, time)),
+        Side::new("bare transaction, sqlite", |time| measure(&place, &bare_sqlite, time)),
         Side::new("convoke, redis", |time| measure(&place, &on_redis, time)),
     ];
     let sides = rounds::run(plan, sides)?;
     let title = format!("idempotent commands with a row and an event, {IN_FLIGHT} in flight");
     report.table(&title, Unit { name: "commands/s, higher is better", decimals: 0 }, &sides);
-    report.ratio(&sides[0], &sides[1], Goal::AtLeast(RATIO_MIN));
+    report.ratio(&sides[0], &sides[1], Goal::AtLeast(POSTGRES_RATIO_MIN));
+    report.ratio(&sides[2], &sides[3], Goal::AtLeast(SQLITE_RATIO_MIN));
     Ok(())
 }
