@@ -4,6 +4,7 @@
 
 mod ours;
 mod raw;
+mod records;
 mod ruststream;
 
 use std::{
@@ -20,6 +21,7 @@ use tokio::time::{Instant, sleep};
 
 use ours::Inbox;
 use raw::Form;
+use records::Design;
 
 use crate::{
     BoxError, Plan,
@@ -39,6 +41,8 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The share of the events of raw consumers that is left at least, and that with an inbox on the server.
 const RATIO_MIN: f64 = 0.85;
 const INBOX_RATIO_MIN: f64 = 0.75;
+/// The share that is left to a group.
+const GROUP_RATIO_MIN: f64 = 0.8;
 const UNIT: Unit = Unit { name: "events/s until the last one is handled, higher is better", decimals: 0 };
 
 /// Who gets an event.
@@ -118,26 +122,46 @@ pub(crate) fn to_a_group(plan: &Plan, report: &mut Report) -> Result<(), BoxErro
     let (audience, place) = (Audience::Group, NodeRuntime::new(Flavor::MultiThread)?);
     let server = place.run(NatsServer::start())?;
     let ours = ours::Nodes::start(&server.url(), audience, Inbox::OnServer)?;
-    let mut sides = vec![Side::new("Convoke, inbox on the server", |time| ours.measure(time))];
+    let mut sides = vec![Side::new("Convoke, claims on the server", |time| ours.measure(time))];
     sides.extend(others(&server.url(), audience)?);
     let figures = rounds::run(plan, sides)?;
     report.table("events to a group of three nodes over JetStream", UNIT, &figures);
-    report.ratio(&figures[0], &figures[1], Goal::None);
+    report.ratio(&figures[0], &figures[1], Goal::AtLeast(GROUP_RATIO_MIN));
+    report.by_hand(&figures[0], &figures[2]);
     Ok(())
 }
 
-/// Without inboxes: an event may be handled twice.
-fn others(url: &str, audience: Audience) -> Result<Vec<Side<'static>>, BoxError> {
-    let forms = [
-        ("async-nats with message ids", Form::WithIds),
-        ("the steps of a node without an inbox, by hand", Form::ByHand),
-        ("async-nats without ids", Form::Bare),
-    ];
-    let mut sides = Vec::new();
-    for (name, form) in forms {
+/// The ways in which a group could record its events, each by hand.
+pub(crate) fn group_designs(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
+    let place = NodeRuntime::new(Flavor::MultiThread)?;
+    let server = place.run(NatsServer::start())?;
+    let forms = [Form::WithIds].into_iter().chain(Design::ALL.map(Form::Recorded));
+    let sides = raw_sides(&server.url(), Audience::Group, forms)?;
+    let figures = rounds::run(plan, sides)?;
+    report.table("ways to record the events of a group on NATS", UNIT, &figures);
+    figures[1..].iter().for_each(|design| report.ratio(design, &figures[0], Goal::None));
+    Ok(())
+}
+
+fn raw_sides(
+    url: &str,
+    audience: Audience,
+    forms: impl IntoIterator<Item = Form>,
+) -> Result<Vec<Side<'static>>, BoxError> {
+    let side = |form: Form| -> Result<_, BoxError> {
         let nodes = form.start(url, audience)?;
-        sides.push(Side::new(name, move |time| nodes.measure(time)));
-    }
+        Ok(Side::new(form.name(), move |time| nodes.measure(time)))
+    };
+    forms.into_iter().map(side).collect()
+}
+
+/// Only a group's steps by hand record events. The other sides may handle an event twice.
+fn others(url: &str, audience: Audience) -> Result<Vec<Side<'static>>, BoxError> {
+    let by_hand = match audience {
+        Audience::EachNode => Form::ByHand,
+        Audience::Group => Form::Recorded(Design::Claims),
+    };
+    let mut sides = raw_sides(url, audience, [Form::WithIds, by_hand, Form::Bare])?;
     if let Some(mut ruststream) = ruststream::Nodes::start(url, audience)? {
         sides.push(Side::peer("RustStream with message ids", move |time| ruststream.measure(time)));
     }
