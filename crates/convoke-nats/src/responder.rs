@@ -13,7 +13,7 @@ use async_nats::{Message, Subject, Subscriber, client::PublishErrorKind};
 use convoke_core::{
     BoxFuture, DeliveryError,
     backend::{
-        sync::Mutex,
+        sync::{Mutex, requeue},
         transport::{Incoming, Payload, Response, Serve},
     },
     codec::Codec,
@@ -209,14 +209,7 @@ impl RequestResponder {
                 let refused = matches!(answered, Response::Failed(DeliveryError::Overloaded));
                 reading.finished += u64::from(!refused);
                 self.server.work.finished.fetch_add(1, Ordering::Relaxed);
-                if let Some(reply) = message.reply {
-                    let written = answer::write(answered, codec);
-                    if UnsentReplies::takes(&written) {
-                        reading.replies.lock().add(reply, written.payload);
-                    } else {
-                        send_answer(&self.server.link, &reply, codec, written);
-                    }
-                }
+                keep_or_send(&self.server.link, &reading.replies, message.reply, codec, answered);
                 if refused {
                     return reading.stuck.refused(received, reading.finished());
                 }
@@ -240,21 +233,38 @@ impl RequestResponder {
     ) {
         let running = self.server.work.begin();
         let (work, link) = (Arc::clone(&self.server.work), Arc::clone(&self.server.link));
-        let finished = Arc::clone(&reading.finished_later);
+        let (finished, replies) = (Arc::clone(&reading.finished_later), Arc::clone(&reading.replies));
         tokio::spawn(async move {
             let _running = running;
-            tokio::select! {
-                outcome = caught(handling) => {
-                    work.finished.fetch_add(1, Ordering::Relaxed);
-                    if !matches!(outcome, Ok(Response::Failed(DeliveryError::Overloaded))) {
-                        finished.fetch_add(1, Ordering::Relaxed);
-                    }
-                    let failed = |text| Response::Failed(DeliveryError::fault(text));
-                    answer(&link, reply.as_ref(), codec, outcome.unwrap_or_else(failed));
-                }
-                () = work.cut.cancelled() => {}
+            let Some(outcome) = work.cut.run_until_cancelled(caught(handling)).await else { return };
+            work.finished.fetch_add(1, Ordering::Relaxed);
+            if !matches!(outcome, Ok(Response::Failed(DeliveryError::Overloaded))) {
+                finished.fetch_add(1, Ordering::Relaxed);
+            }
+            let answered = outcome.unwrap_or_else(|text| Response::Failed(DeliveryError::fault(text)));
+            keep_or_send(&link, &replies, reply, codec, answered);
+            if replies.lock().schedule_send() {
+                requeue().await; // handlers that were woken with this one add their replies
+                send_replies(&link, &replies);
             }
         });
+    }
+}
+
+/// Keeps an answer for the next batch if it fits into one, and otherwise sends it now.
+fn keep_or_send(
+    link: &ServerConnection,
+    replies: &Mutex<UnsentReplies>,
+    reply: Option<Subject>,
+    codec: Codec,
+    answered: Response,
+) {
+    let Some(reply) = reply else { return };
+    let written = answer::write(answered, codec);
+    if UnsentReplies::takes(&written) {
+        replies.lock().add(reply, written.payload);
+    } else {
+        send_answer(link, &reply, codec, written);
     }
 }
 

@@ -1,4 +1,4 @@
-//! A mutex that ignores poisoning.
+//! A mutex that ignores poisoning, and a cheap way for a task to yield.
 use std::sync::{MutexGuard, PoisonError};
 
 /// A mutex that ignores poisoning.
@@ -22,4 +22,19 @@ impl<T> Mutex<T> {
     pub fn get_mut(&mut self) -> &mut T {
         self.0.get_mut().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Moves the task behind those that are ready now.
+///
+/// Unlike `tokio::task::yield_now`, it does not wait until the thread runs out of work and has polled for I/O.
+pub async fn requeue() {
+    let mut has_yielded = false;
+    std::future::poll_fn(|task| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return std::task::Poll::Ready(());
+        }
+        task.waker().wake_by_ref();
+        std::task::Poll::Pending
+    })
+    .await;
 }

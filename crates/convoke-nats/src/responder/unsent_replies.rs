@@ -12,7 +12,7 @@ use crate::wire::{
 /// The largest reply that is put into a batch. A larger one costs more to copy than a message of its own does.
 const BATCHED_REPLY_BYTES_MAX: usize = 1024;
 
-/// The replies to requests that were read in one go. Those that follow each other to the same inbox are sent as one batch.
+/// The replies that became ready together. Those that follow each other to the same inbox are sent as one batch.
 #[derive(Default)]
 pub(super) struct UnsentReplies {
     replies: Vec<UnsentReply>,

@@ -6,11 +6,14 @@ use std::{
 };
 
 use async_nats::{HeaderMap, Message};
-use convoke_core::backend::transport::{Incoming, Response, Transport as _};
+use convoke_core::{
+    BoxFuture,
+    backend::transport::{Incoming, Response, Serve, Transport as _},
+};
 use convoke_nats::Transport;
 use convoke_testing::servers::NatsServer;
 use futures_util::{FutureExt, StreamExt, future::join_all};
-use tokio::{task::block_in_place, time::timeout};
+use tokio::{sync::Barrier, task::block_in_place, time::timeout};
 
 use crate::support::{Answers, Echo, Silent, command, node, payload, replied, serve, server, soon, text};
 
@@ -46,6 +49,34 @@ async fn replies_that_are_ready_together_share_a_message_and_reach_their_own_cal
     observer.request("$JS.API.INFO", "".into()).await.expect("the server has the subscription");
 
     tokio::join!(assert_echoed(&one, "one"), assert_echoed(&two, "two"));
+
+    let mut batches = inboxes.filter(|message| std::future::ready(is_batch(message)));
+    timeout(WAIT_MAX, batches.next()).await.ok().flatten().expect("some replies were sent as a batch");
+}
+
+/// Replies when all calls have arrived.
+struct Together(Arc<Barrier>);
+
+impl Serve for Together {
+    fn serve(&self, incoming: Incoming) -> BoxFuture<'static, Response> {
+        let all = self.0.clone();
+        Box::pin(async move {
+            all.wait().await;
+            Response::Replied { payload: incoming.payload, replayed: false }
+        })
+    }
+}
+
+#[tokio::test]
+async fn handlers_that_are_woken_together_share_a_message() {
+    let Some(server) = server("woken together").await else { return };
+    let node = node(&server.url(), "n1").await;
+    serve(&node, PLACE, Arc::new(Together(Arc::new(Barrier::new(CALLS))))).await;
+    let observer = async_nats::connect(server.url()).await.expect("a client");
+    let inboxes = observer.subscribe("_INBOX.>").await.expect("a subscription");
+    observer.request("$JS.API.INFO", "".into()).await.expect("the server has the subscription");
+
+    assert_echoed(&node, "call").await;
 
     let mut batches = inboxes.filter(|message| std::future::ready(is_batch(message)));
     timeout(WAIT_MAX, batches.next()).await.ok().flatten().expect("some replies were sent as a batch");

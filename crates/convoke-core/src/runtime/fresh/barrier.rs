@@ -1,16 +1,26 @@
 //! Finds the position that a read model must reach. Queries that arrive together share one round of calls.
-use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::{sync::watch, time::Instant};
 
-use tokio::{sync::Mutex, time::Instant};
-
-use crate::{BoxError, backend::projection::Place, runtime::node::NodeInner};
+use crate::{BoxError, backend::projection::Place, base::sync::requeue, runtime::node::NodeInner};
 
 /// Runs one round at a time, and gives each caller the result of a round that began after its call.
+///
+/// The end of a round wakes all callers together. A lock would wake them one by one, and their replies could not be batched.
 #[derive(Default)]
-pub(crate) struct Barrier {
-    begun: AtomicU64,
+pub(crate) struct Barrier(watch::Sender<Rounds>);
+
+#[derive(Default, Clone, Copy)]
+struct Rounds {
+    begun: u64,
+    is_running: bool,
     /// The number and result of the last round that succeeded.
-    last: Mutex<(u64, Horizon)>,
+    last: (u64, Horizon),
+}
+
+/// The right to run a round. Dropping it ends the round, with or without a result.
+struct Round<'a> {
+    barrier: &'a Barrier,
+    result: Option<Horizon>,
 }
 
 /// The end of the stream at one moment.
@@ -33,16 +43,48 @@ impl Barrier {
         deadline: Instant,
         look: impl FnOnce(Horizon) -> F,
     ) -> Result<Horizon, BoxError> {
-        let too_early = self.begun.load(Ordering::SeqCst);
-        let mut last = self.last.lock().await;
-        if last.0 <= too_early {
-            let round = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
-            if let Some(relay) = &node.relay {
-                relay.drained(deadline).await?;
+        let too_early = self.0.borrow().begun;
+        requeue().await; // lets the queries that were read with this one join its round
+        let mut round = loop {
+            let mut changes = self.0.subscribe();
+            let Rounds { last, .. } =
+                *changes.wait_for(|now| now.last.0 > too_early || !now.is_running).await?;
+            if last.0 > too_early {
+                return Ok(last.1);
             }
-            *last = (round, look(last.1).await?);
+            if let Some(round) = self.begin(too_early) {
+                break round;
+            }
+        };
+        if let Some(relay) = &node.relay {
+            relay.drained(deadline).await?;
         }
-        Ok(last.1)
+        let previous = self.0.borrow().last.1;
+        Ok(*round.result.insert(look(previous).await?))
+    }
+
+    /// Returns `None` if another caller was first.
+    fn begin(&self, too_early: u64) -> Option<Round<'_>> {
+        let mut round = None;
+        self.0.send_if_modified(|rounds| {
+            if !rounds.is_running && rounds.last.0 <= too_early {
+                (rounds.begun, rounds.is_running) = (rounds.begun + 1, true);
+                round = Some(Round { barrier: self, result: None });
+            }
+            false
+        });
+        round
+    }
+}
+
+impl Drop for Round<'_> {
+    fn drop(&mut self) {
+        self.barrier.0.send_modify(|rounds| {
+            rounds.is_running = false;
+            if let Some(horizon) = self.result {
+                rounds.last = (rounds.begun, horizon);
+            }
+        });
     }
 }
 
