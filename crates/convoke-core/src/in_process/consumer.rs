@@ -3,10 +3,10 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     pin::pin,
     sync::Arc,
-    time::{Duration, SystemTime},
+    time::Duration,
 };
 
-use futures_util::{FutureExt, future::join_all};
+use futures_util::{FutureExt, future::join};
 use tokio::time::{Instant, sleep};
 use tracing::error;
 
@@ -14,6 +14,7 @@ use super::{
     backlog::{EventInFlight, EventsInFlight},
     bus::{BusHub, DurableCursor, ReaderProgress},
     dead_letters, jobs,
+    log::StoredMessage,
     member::{BusMembership, PendingItem, PendingWork},
 };
 use crate::{
@@ -59,8 +60,7 @@ struct TakenEvent {
     sequence: u64,
     /// The partition it holds while it is in hand.
     partition: Option<u8>,
-    /// With the time at which it was stored.
-    event: (SystemTime, Outgoing),
+    event: StoredMessage,
     underway: (EventInFlight, [Option<PendingItem>; 3]),
 }
 
@@ -217,7 +217,7 @@ impl BusReader {
     }
 
     /// Moves the cursor to the next event in the log.
-    fn read_on(&self, cursor: &mut DurableCursor) -> Option<(u64, (SystemTime, Outgoing))> {
+    fn read_on(&self, cursor: &mut DurableCursor) -> Option<(u64, StoredMessage)> {
         let (sequence, event) =
             self.bus.events.get(cursor.next).inspect_err(|last| self.progress.set(*last)).ok()?;
         if sequence > cursor.next {
@@ -264,7 +264,7 @@ impl BusReader {
         self.consume.notice(StreamNotice::Gap(StreamGap::Expired { first, last }));
     }
 
-    fn taken(&self, sequence: u64, event: (SystemTime, Outgoing), partition: Option<u8>) -> TakenEvent {
+    fn taken(&self, sequence: u64, event: StoredMessage, partition: Option<u8>) -> TakenEvent {
         let round = self
             .replay
             .as_ref()
@@ -318,29 +318,35 @@ pub(super) fn deliver(
     membership: &Arc<BusMembership>,
     consume: &Arc<dyn Consume>,
     sequence: u64,
-    (stored, message): (SystemTime, Outgoing),
+    stored: StoredMessage,
 ) -> impl Future<Output = Option<Settled>> + Send + use<> {
-    let incoming = Incoming {
-        name: message.name.into(),
-        payload: message.payload,
-        envelope: message.envelope,
-        received: Instant::now(),
-        position: Some(Position { epoch: bus.epoch.0, sequence }),
-        stored: Some(stored),
+    let (epoch, consume) = (bus.epoch.0, consume.clone());
+    let hand_over = move || {
+        let (at, message) = &*stored;
+        consume.consume(Incoming {
+            name: message.name.into(),
+            payload: message.payload.clone(),
+            envelope: message.envelope.clone(),
+            received: Instant::now(),
+            position: Some(Position { epoch, sequence }),
+            stored: Some(*at),
+        })
     };
     // Handed over here and not in the future: the order of the calls is the order of the stream.
-    let mut settling = vec![begin(&|| consume.consume(incoming.clone()))];
-    if bus.faults.delivers_twice() {
-        settling.push(begin(&|| consume.consume(incoming.clone())));
-    }
-    let (bus, membership, consume) = (bus.clone(), membership.clone(), consume.clone());
+    let first = begin(&hand_over);
+    let second = bus.faults.delivers_twice().then(|| Box::pin(begin(&hand_over)));
+    let (bus, membership) = (bus.clone(), membership.clone());
     async move {
         let work = async {
-            let mut settled = join_all(settling).await;
+            let both = |one, other| if one == Settled::Done { other } else { one };
+            let mut settled = match second {
+                Some(second) => Box::pin(join(first, second)).map(|(one, other)| both(one, other)).await,
+                None => first.await,
+            };
             if bus.faults.redelivers() {
-                settled.push(begin(&|| consume.consume(incoming.clone())).await);
+                settled = both(settled, Box::pin(begin(&hand_over)).await);
             }
-            if settled.contains(&Settled::HandBack) { Settled::HandBack } else { Settled::Done }
+            settled
         };
         membership.unless_cut(work).await.inspect(|settled| membership.count(*settled))
     }
@@ -360,7 +366,7 @@ pub(super) fn begin(
             return settled;
         }
         error!("redelivering an unacknowledged event: its consumer panicked");
-        sleep(PANIC_PAUSE).await;
+        Box::pin(sleep(PANIC_PAUSE)).await;
         Settled::HandBack
     }
 }

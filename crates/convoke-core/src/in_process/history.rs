@@ -28,7 +28,8 @@ impl InProcess {
 
     async fn copy_to(&self, history: &HistoryWriter, next: &mut u64) -> Result<(), TransportError> {
         let mut events = Vec::new();
-        while let Ok((sequence, (_, event))) = self.bus.events.get(*next) {
+        while let Ok((sequence, stored)) = self.bus.events.get(*next) {
+            let event = stored.1.clone();
             *next = sequence + 1;
             events.extend(history.wants(event.name).then_some(event));
         }

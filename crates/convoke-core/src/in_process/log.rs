@@ -1,9 +1,10 @@
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
-    sync::MutexGuard,
+    sync::{Arc, MutexGuard},
     time::SystemTime,
 };
 
+use rustc_hash::FxBuildHasher;
 use uuid::Uuid;
 
 use crate::{
@@ -14,18 +15,20 @@ use crate::{
 /// The most events that a log keeps, and the most IDs that it remembers. The oldest go first.
 pub(super) const LOG_MAX: usize = 65_536;
 
+/// A message with the time at which it was stored. Readers share it, because copying it is a large part of a delivery.
+pub(super) type StoredMessage = Arc<(SystemTime, Outgoing)>;
+
 /// A stream: messages with their numbers, from 1.
 #[derive(Default)]
 pub(super) struct BusLog(Mutex<LoggedMessages>);
 
 #[derive(Default)]
 struct LoggedMessages {
-    /// Each with the time it was stored.
-    kept: BTreeMap<u64, (SystemTime, Outgoing)>,
+    kept: BTreeMap<u64, StoredMessage>,
     dropped: bool,
     last: u64,
     /// The ids of the newest messages, also of those that are gone: a repeat is not stored again.
-    known: HashMap<Uuid, u64>,
+    known: HashMap<Uuid, u64, FxBuildHasher>,
     order: VecDeque<Uuid>,
 }
 
@@ -48,7 +51,7 @@ impl BusLog {
 
     /// The message with this number, or the next one that is still kept, or else the number of the newest that
     /// ever was: what comes later comes behind it.
-    pub(super) fn get(&self, sequence: u64) -> Result<(u64, (SystemTime, Outgoing)), u64> {
+    pub(super) fn get(&self, sequence: u64) -> Result<(u64, StoredMessage), u64> {
         let log = self.lock();
         let next = log.kept.range(sequence..).next();
         next.map(|(sequence, stored)| (*sequence, stored.clone())).ok_or(log.last)
@@ -57,7 +60,7 @@ impl BusLog {
     /// The time at which the oldest message was stored that is kept, if older ones had to make room.
     pub(super) fn begins_at(&self) -> Option<SystemTime> {
         let log = self.lock();
-        log.dropped.then(|| log.kept.values().next().map(|(stored, _)| *stored)).flatten()
+        log.dropped.then(|| log.kept.values().next().map(|stored| stored.0)).flatten()
     }
 
     /// Takes a settled job away.
@@ -74,14 +77,14 @@ impl BusLog {
     /// The number and partition of each kept message of this name.
     pub(super) fn find(&self, name: &str, within: std::ops::Range<u64>) -> Vec<(u64, u8)> {
         let log = self.lock();
-        let named = log.kept.range(within).filter(|(_, (_, message))| message.name == name);
-        named.map(|(sequence, (_, message))| (*sequence, message.partition)).collect()
+        let named = log.kept.range(within).filter(|(_, stored)| stored.1.name == name);
+        named.map(|(sequence, stored)| (*sequence, stored.1.partition)).collect()
     }
 
     /// Visits the number, storage time and name of each kept message from this number on.
     pub(super) fn each_from(&self, first: u64, mut visit: impl FnMut(u64, SystemTime, &'static str)) {
-        for (sequence, (stored, message)) in self.lock().kept.range(first..) {
-            visit(*sequence, *stored, message.name);
+        for (sequence, stored) in self.lock().kept.range(first..) {
+            visit(*sequence, stored.0, stored.1.name);
         }
     }
 
@@ -95,13 +98,13 @@ impl BusLog {
         let log = self.lock();
         log.kept
             .iter()
-            .rfind(|(_, (_, message))| names.contains(&message.name))
+            .rfind(|(_, stored)| names.contains(&stored.1.name))
             .map_or(0, |(sequence, _)| *sequence)
     }
 
     /// All messages that are kept.
     pub(super) fn all(&self) -> Vec<Outgoing> {
-        self.lock().kept.values().map(|(_, message)| message.clone()).collect()
+        self.lock().kept.values().map(|stored| stored.1.clone()).collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, LoggedMessages> {
@@ -116,7 +119,7 @@ impl LoggedMessages {
             return Receipt { sequence: *sequence, duplicate: true };
         }
         self.last += 1;
-        self.kept.insert(self.last, (SystemTime::now(), message));
+        self.kept.insert(self.last, Arc::new((SystemTime::now(), message)));
         self.known.insert(id, self.last);
         self.order.push_back(id);
         if self.order.len() > LOG_MAX

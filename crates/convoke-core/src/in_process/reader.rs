@@ -19,11 +19,11 @@ impl LogReader {
     fn take(&mut self, limit: usize) -> Vec<ReadEvent> {
         let mut events = Vec::new();
         while events.len() < limit
-            && let Ok((sequence, (stored, Outgoing { name, payload, envelope, .. }))) =
-                self.bus.events.get(self.next)
+            && let Ok((sequence, event)) = self.bus.events.get(self.next)
         {
             self.next = sequence + 1;
-            if self.names.contains(&name) {
+            if self.names.contains(&event.1.name) {
+                let (stored, Outgoing { name, payload, envelope, .. }) = (*event).clone();
                 let (position, stored) = (Some(Position { epoch: self.bus.epoch.0, sequence }), Some(stored));
                 let (name, received) = (name.into(), Instant::now());
                 events.push(ReadEvent::Event(Incoming {

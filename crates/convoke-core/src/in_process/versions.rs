@@ -71,7 +71,7 @@ impl GroupVersions {
         sequence: u64,
     ) -> Cow<'a, BTreeSet<u64>> {
         let name =
-            self.is_mixed.then(|| events.get(sequence).ok()).flatten().map(|(_, (_, event))| event.name);
+            self.is_mixed.then(|| events.get(sequence).ok()).flatten().map(|(_, stored)| stored.1.name);
         match name.filter(|name| self.is_handled(name)) {
             Some(name) => Cow::Owned(self.best_for(name)),
             None => Cow::Borrowed(readers),
