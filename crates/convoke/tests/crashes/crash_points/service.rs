@@ -75,6 +75,7 @@ pub(crate) async fn notify(event: Placed, cx: &Context, State(desk): State<Desk>
 
 #[handler]
 pub(crate) async fn audit(_: Placed, cx: &Context, State(desk): State<Desk>) -> Handled {
+    tokio::task::yield_now().await; // handlers that never wait are recorded together
     desk.effect("audit", cx.id()).await;
     Ok(())
 }
