@@ -204,7 +204,9 @@ fn main() -> ExitCode {
         Bench::Requests(plan) => measured(&plan, &[requests::beside_async_nats]),
         Bench::Peers(plan) => measured(&plan, &[requests::beside_all, requests::open_loop]),
         Bench::Local(plan) => measured(&plan, &[local::run, local::with_behaviors, local::publish]),
-        Bench::Events(plan) => measured(&plan, &[events::to_each_node, events::to_a_group]),
+        Bench::Events(plan) => {
+            measured(&plan, &[events::to_each_node, events::to_a_group, events::group_designs])
+        }
         Bench::Growth(plan) => measured(&plan, &[growth::run]),
         Bench::Idle(plan) => measured(&plan, &[idle::run]),
         Bench::Commits(plan) => measured(&plan, &[commits::run]),
@@ -238,6 +240,7 @@ const QUICK: &[Measure] = &[
     requests::beside_async_nats,
     requests::observed,
     events::to_each_node,
+    events::to_a_group,
     steps::run,
     commits::run,
     reads::fresh::run,
@@ -254,6 +257,7 @@ const ALL: &[Measure] = &[
     requests::observed,
     events::to_each_node,
     events::to_a_group,
+    events::group_designs,
     idempotent::run,
     outbox::run,
     commits::run,
