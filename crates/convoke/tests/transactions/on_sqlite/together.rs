@@ -51,7 +51,7 @@ async fn act(
         Then::Hang => std::future::pending().await,
         Then::Dawdle => tokio::time::sleep(Duration::from_millis(150)).await,
         Then::RollBack => tx.rollback().await.or_fault()?,
-        Then::Run(sql) => drop(raw_sql(AssertSqlSafe(sql)).execute(&mut *tx).await?),
+        Then::Run(sql) => _ = raw_sql(AssertSqlSafe(sql)).execute(&mut *tx).await?,
     }
     Ok(())
 }
