@@ -45,8 +45,9 @@ else
 	cargo test --locked --workspace --all-features --no-fail-fast --lib --bins --tests --examples
 endif
 
+# The facade tests the examples of the macros.
 test-docs:
-	cargo test --locked --workspace --all-features --no-fail-fast --doc
+	cargo test --locked --workspace --exclude convoke-macros --all-features --no-fail-fast --doc
 
 compat: compat-build ## Check that the programs and stored data of releases still work
 	scripts/get-servers.sh nats redis postgres

@@ -1,5 +1,6 @@
 //! Convoke beside what one would write without it, in interleaved rounds. See `benches/README.md`.
 
+mod builds;
 mod cluster;
 mod commits;
 mod events;
@@ -87,6 +88,8 @@ enum Bench {
         #[command(flatten)]
         plan: Plan,
     },
+    /// The CPU time of a clean debug build of `hello` next to an earlier release.
+    Builds(Plan),
     /// The node whose backlog is measured.
     #[command(hide = true)]
     BacklogNode { url: String },
@@ -215,6 +218,7 @@ fn main() -> ExitCode {
         Bench::Steps(plan) => measured(&plan, &[steps::run]),
         Bench::Reads(plan) => measured(&plan, &[reads::fresh::run, reads::rebuild::run]),
         Bench::Jobs { only, plan } => measured(&plan, &JobBench::measures(&only)),
+        Bench::Builds(plan) => measured(&plan, &[builds::debug]),
         Bench::BacklogNode { url } => limits::backlog::run_node(url).map(|()| true),
         Bench::Telemetry(plan) => measured(&plan, &[requests::observed]),
         Bench::Cluster(plan) => measured(&plan, &[cluster::run]),
@@ -267,6 +271,7 @@ const ALL: &[Measure] = &[
     cluster::run,
     idle::run,
     growth::run,
+    builds::debug,
 ];
 
 /// Measures everything, and writes the page of results.
