@@ -86,12 +86,18 @@ impl Fleet {
         eventually_within(PATIENCE, "orders are placed over HTTP and by jobs", more).await;
     }
 
+    /// The nodes and IDs in the reports of a kind. A report that times out is sent again, so runs are counted in the logs.
+    fn reported(&self, kind: &str) -> BTreeSet<(String, String)> {
+        let reports = self.witness.of_kind(kind);
+        reports.iter().map(|report| (report["node"].clone(), report["id"].clone())).collect()
+    }
+
     /// Checks that each request placed one order, each job ran once, and each node handled each event once.
     async fn has_done_everything_once(&self, load: &Load) {
         let (web, jobs) = (load.web_orders(), load.job_keys());
         let events = 2 * web.len() + jobs.len(); // a job ships each order that was placed over HTTP
         let reported = async || {
-            let counts = ["ship", "event"].map(|kind| self.witness.count(kind, ""));
+            let counts = [self.reported("ship").len(), self.reported("event").len()];
             let expected = [web.len(), IDS.len() * events];
             if counts == expected { Ok(()) } else { Err((counts, expected)) }
         };
@@ -107,14 +113,11 @@ impl Fleet {
         let mut listed = self.nodes[0].orders().await;
         listed.sort();
         assert!(listed.iter().eq(by_key.into_values().collect::<BTreeSet<_>>()), "those orders are stored");
-        let shipped: BTreeSet<_> =
-            self.witness.of_kind("ship").iter().map(|ship| ship["id"].clone()).collect();
+        let shipped: BTreeSet<_> = self.reported("ship").into_iter().map(|(_, order)| order).collect();
         assert_eq!(shipped, web.values().cloned().collect());
-        let handled = self.witness.of_kind("event");
-        let distinct: BTreeSet<_> = handled.iter().map(|event| (&event["node"], &event["id"])).collect();
-        assert_eq!([handled.len(), distinct.len()], [IDS.len() * events; 2]);
         let logs: Vec<_> = self.nodes.iter().flat_map(Node::lines).chain(self.past_logs.clone()).collect();
         let runs = |handler| logs.iter().filter(|line| line.contains(handler)).count();
+        assert_eq!(runs(" received orders."), IDS.len() * events);
         assert_eq!(runs("handles ShipOrder"), web.len());
         let repeated = runs("handles PlaceOrder") - listed.len();
         assert!(repeated <= load.timeouts(), "only a run that timed out is repeated, but {repeated} were");
