@@ -59,10 +59,10 @@ async fn what_a_node_would_refuse_ends_with_one() {
     std::fs::write(file.path(), text).expect("it is written");
     let path = file.path().to_str().expect("a plain path");
 
-    let report = convoke(&["doctor", "--config", path, "--output", "json"]).ended(1).json();
-    assert_eq!(of_severity(&report, "error"), ["stream EU_EVENTS: max_age is 604800s"]);
+    let report = convoke(&["doctor", "--config", path, "--output", "json"]).ended(0).json();
     let warnings = ["redis: maxmemory-policy is allkeys-lru", "redis: appendonly is no"];
-    assert_eq!(of_severity(&report, "warning"), warnings);
+    let tolerated = ["stream EU_EVENTS: max_age is 604800s"];
+    assert_eq!(of_severity(&report, "warning"), [&tolerated[..], &warnings].concat());
 
     let report =
         convoke(&["doctor", "--config", path, "--output", "json", "--profile", "ha"]).ended(1).json();

@@ -12,7 +12,8 @@ async fn commands_that_write_name_the_migration_and_leave_format_1_alone() {
     let transport = Transport::connect(&url).await.expect("a valid address");
     let jetstream = transport.jetstream();
     for (name, subject) in [("CONVOKE_EVENTS", "convoke.evt.>"), ("CONVOKE_GIVEN_UP", "given-up")] {
-        let config = Config { name: name.to_owned(), subjects: vec![subject.to_owned()], ..Config::default() };
+        let config =
+            Config { name: name.to_owned(), subjects: vec![subject.to_owned()], ..Config::default() };
         jetstream.create_stream(config).await.expect("it is created");
     }
     for command in [
@@ -22,7 +23,9 @@ async fn commands_that_write_name_the_migration_and_leave_format_1_alone() {
         &["prune", "--yes"],
         &["group", "rewind", "tickets", "billing", "--to", "2026-03-01T04:00:00Z"],
     ] {
-        convoke(&[command, &["--nats", &url]].concat()).ended(1).said(&["storage format 1", "convoke migrate"]);
+        convoke(&[command, &["--nats", &url]].concat())
+            .ended(1)
+            .said(&["storage format 1", "convoke migrate"]);
     }
     let events = jetstream.get_stream("CONVOKE_EVENTS").await.expect("it exists");
     assert_eq!(events.cached_info().state.messages, 0);
