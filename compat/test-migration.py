@@ -16,7 +16,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from datetime import datetime
 from functools import partial
 from typing import Any
@@ -188,8 +188,33 @@ def running_nodes_are_rejected() -> None:
             next(line for line in lines if line.startswith(b"+PONG"))
             only_redis = "--redis", lab.redis_url, "--namespace", "shop"
             rejected(lab, "still running", *only_redis)
+            rejected(lab, "cannot migrate Redis", *arguments)
             migrate(lab, "--shared-redis", *only_redis)
         expect("the layout", redis(lab.port("redis"), "GET", "shop:layout"), b"2 partitions=64")
+
+
+def a_misspelled_namespace_is_rejected() -> None:
+    with servers("f89cd0b", "nats") as (lab, _):
+        rejected(lab, "--namespace shop", "--nats", lab.nats_url, "--namespace", "SHOP")
+        rejected(lab, "--namespace shop", "--nats", lab.nats_url)
+
+
+def a_run_that_is_overtaken_leaves_no_lock() -> None:
+    with servers("f89cd0b", "nats") as (lab, arguments):
+        is_first = True
+
+        def relay(command: Command, send: Callable[[], None]) -> None:
+            nonlocal is_first
+            if is_first and write_of(command):
+                is_first = False
+                migrate(lab, *arguments)
+                lab.keeper(1, "nats")
+            send()
+
+        with Proxy(lab.port("nats"), relay) as proxy, suppress(Broken):
+            migrate(lab, "--nats", f"nats://{proxy.address}", "--namespace", "shop")
+        expect("the late run has written", is_first, False)
+        lab.keeper(2, "nats")
 
 
 def claims_keep_their_expiry() -> None:
@@ -277,7 +302,8 @@ def main(arguments: list[str]) -> int:
     for on_store in (killed_at_each_step, a_dry_run_lists_the_steps_and_changes_nothing):
         tests |= {f"{on_store.__name__}/{store}": partial(on_store, store) for store in ("nats", "redis")}
     tests |= {test.__name__: test for test in (current_data_is_left_alone, running_nodes_are_rejected, claims_keep_their_expiry,
-                                               quarantined_rows_stay_readable, a_computed_key_must_be_given, a_redis_cluster_is_migrated)}
+                                               quarantined_rows_stay_readable, a_computed_key_must_be_given, a_redis_cluster_is_migrated,
+                                               a_misspelled_namespace_is_rejected, a_run_that_is_overtaken_leaves_no_lock)}
     filters = [argument for argument in arguments if argument != "--soak"]
     names = [name for name in tests if not filters or any(part in name for part in filters)]
     with ThreadPoolExecutor(max_workers=4) as threads:

@@ -15,6 +15,13 @@ pub(crate) async fn run(
     let mut progress = Progress::new(flags.dry_run);
     if flags.raft.is_empty() {
         migrate_servers(flags, settings, &mut progress).await?;
+    } else if settings.nats.is_some() || settings.redis.is_some() {
+        progress
+            .warn("--raft leaves NATS and Redis alone; to convert them, run the command again without it");
+    }
+    if flags.raft.len() > 1 && !flags.dry_run {
+        // There is no way back, so no directory changes if another is rejected.
+        flags.raft.iter().try_for_each(|folder| raft::migrate(folder, &mut Progress::new(true)))?;
     }
     for folder in &flags.raft {
         raft::migrate(folder, &mut progress)?;
@@ -38,8 +45,9 @@ async fn migrate_servers(
     if let Some(config) = &settings.redis {
         redis = RedisMigration::inspect(config, progress).await?;
     }
-    // NATS knows which nodes are running. Without it, there is only Redis's list of clients.
-    if let Some(redis) = redis.as_ref().filter(|_| old_nats.is_none() && !flags.shared_redis) {
+    // The nodes that use this Redis may be on another NATS. A run that continues on both servers has checked before.
+    let needs_check = |redis: &&RedisMigration| old_nats.is_none() || !redis.has_begun();
+    if let Some(redis) = redis.as_ref().filter(needs_check).filter(|_| !flags.shared_redis) {
         redis.refuse_clients().await?;
     }
 

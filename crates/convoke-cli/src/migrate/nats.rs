@@ -36,6 +36,7 @@ pub(super) struct NatsMigration {
     ack_wait: Duration,
     /// `None` if nothing is in format 1.
     parked: Option<ParkedPlan>,
+    had_old_streams: bool,
 }
 
 /// A namespace on its server.
@@ -55,9 +56,22 @@ impl NatsMigration {
         transport.client_of(&settings.namespace)?; // checks the name
         let server = Server::new(transport, progress.is_dry_run());
         let namespace = Namespace { server, name: settings.namespace.clone() };
-        namespace.warn_of_others(progress).await?;
+        let others = namespace.others_in_format_1().await?;
+        if let Some(other) = others.first()
+            && namespace.marked_stream().await?.is_none()
+        {
+            return Err(CommandFailure::failed(format!(
+                "cannot migrate the namespace {}: NATS has no data in it, but {other} is in format 1; pass --namespace {other}",
+                namespace.name
+            )));
+        }
+        for other in others {
+            progress.warn(format!("the namespace {other} is in format 1; migrate it with --namespace"));
+        }
         let mut parked = None;
+        let had_old_streams = namespace.has_old_streams().await?;
         if namespace.is_format_1().await? {
+            namespace.check_spelling().await?;
             running_nodes::refuse(&namespace).await?;
             parked = Some(ParkedPlan::make(&namespace, parked_keys, progress).await?);
             if settings.redis.is_none() && namespace.bucket("CLAIMS").await?.is_none() {
@@ -66,7 +80,7 @@ impl NatsMigration {
                 );
             }
         }
-        Ok(Self { namespace, ack_wait: settings::nats(settings).ack_wait, parked })
+        Ok(Self { namespace, ack_wait: settings::nats(settings).ack_wait, parked, had_old_streams })
     }
 
     pub(super) fn is_needed(&self) -> bool {
@@ -97,6 +111,12 @@ impl NatsMigration {
         };
         namespace.server.edit(marked.name(), mark).await?;
         progress.advance(1);
+        if self.had_old_streams && !namespace.has_old_streams().await? {
+            namespace.unlock().await?; // or the upgraded nodes would stop
+            return Err(CommandFailure::failed(
+                "another `convoke migrate` has converted NATS meanwhile; run the command again to check that nothing is left",
+            ));
+        }
         running_nodes::refuse(namespace).await // one may have started since the inspection
     }
 
@@ -125,13 +145,7 @@ impl NatsMigration {
         buckets::remove_old(namespace, progress).await?;
         server.remove(&format!("STREAM.DELETE.{}", namespace.stream_name("GIVEN_UP")), &json!({})).await?;
         progress.step("NATS: let nodes start");
-        let Some(marked) = namespace.marked_stream().await? else { return Ok(()) };
-        let unmark = |config: &mut Value| {
-            if let Some(metadata) = config["metadata"].as_object_mut() {
-                metadata.remove(IN_PROGRESS);
-            }
-        };
-        server.edit(marked.name(), unmark).await?;
+        namespace.unlock().await?;
         progress.advance(1);
         Ok(())
     }
@@ -180,20 +194,43 @@ impl Namespace {
                 return Ok(true);
             }
         }
+        self.has_old_streams().await
+    }
+
+    /// Returns `true` until a migration has removed the old form.
+    async fn has_old_streams(&self) -> Result<bool, CommandFailure> {
         Ok(self.stream("GIVEN_UP").await?.is_some() || self.bucket("MARKS").await?.is_some())
     }
 
+    /// Stream names are in upper case, so they also match a namespace whose subjects are spelled differently.
+    async fn check_spelling(&self) -> Result<(), CommandFailure> {
+        let Some(events) = self.stream("EVENTS").await? else { return Ok(()) };
+        let stored = events.config["subjects"][0].as_str().and_then(|subject| subject.split('.').next());
+        match stored.filter(|stored| *stored != self.name) {
+            Some(stored) => Err(CommandFailure::failed(format!(
+                "cannot migrate the namespace {}: its nodes spell it `{stored}`; pass --namespace {stored}",
+                self.name
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    async fn unlock(&self) -> Result<(), CommandFailure> {
+        let Some(marked) = self.marked_stream().await? else { return Ok(()) };
+        let unmark = |config: &mut Value| {
+            if let Some(metadata) = config["metadata"].as_object_mut() {
+                metadata.remove(IN_PROGRESS);
+            }
+        };
+        self.server.edit(marked.name(), unmark).await
+    }
+
     /// Names the account's other namespaces in format 1, because a run for the wrong one would look like a success.
-    async fn warn_of_others(&self, progress: &mut Progress) -> Result<(), CommandFailure> {
+    async fn others_in_format_1(&self) -> Result<Vec<String>, CommandFailure> {
         let advisories = json!({ "subject": format!("{}.>", advisories::SUBJECT) });
         let names: Value = self.server.ask("STREAM.NAMES", &advisories).await?.unwrap_or_default();
         let names = names["streams"].as_array().into_iter().flatten();
-        for other in names.filter_map(|name| name.as_str()?.strip_suffix("_GIVEN_UP")) {
-            if !other.eq_ignore_ascii_case(&self.name) {
-                let other = other.to_ascii_lowercase();
-                progress.warn(format!("the namespace {other} is in format 1; migrate it with --namespace"));
-            }
-        }
-        Ok(())
+        let all = names.filter_map(|name| name.as_str()?.strip_suffix("_GIVEN_UP"));
+        Ok(all.filter(|other| !other.eq_ignore_ascii_case(&self.name)).map(str::to_ascii_lowercase).collect())
     }
 }

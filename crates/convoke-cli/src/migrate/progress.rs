@@ -74,12 +74,14 @@ impl Progress {
 
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.steps.is_empty() {
-            return f.write_str("nothing to do: found no data in storage format 1");
-        }
         for Step { name, items } in &self.steps {
             writeln!(f, "{items:>9}  {name}")?;
         }
-        f.write_str(if self.dry_run { "dry run: nothing was changed" } else { "the migration is complete" })
+        f.write_str(match (self.steps.is_empty(), self.dry_run) {
+            (true, _) => "nothing to do: found no data in storage format 1",
+            (false, true) => "dry run: nothing was changed",
+            (false, false) => "the migration is complete",
+        })?;
+        self.warnings.iter().try_for_each(|warning| write!(f, "\nwarning: {}", safe(warning)))
     }
 }

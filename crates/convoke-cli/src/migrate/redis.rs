@@ -80,6 +80,11 @@ impl RedisMigration {
         Ok(Some(Self { keyspace, abandoned_retention, layout, run, interrupted, is_switching }))
     }
 
+    /// Returns `true` if an earlier run has locked out the nodes.
+    pub(super) fn has_begun(&self) -> bool {
+        self.is_switching || self.interrupted.is_some()
+    }
+
     /// Fails if a client that behaves like a node is connected. Redis cannot tell which prefix a client uses.
     pub(super) async fn refuse_clients(&self) -> Result<(), CommandFailure> {
         let hint = "if no node uses this key prefix any more, add --shared-redis";

@@ -32,7 +32,8 @@ pub(super) async fn refuse(namespace: &Namespace) -> Result<(), CommandFailure> 
     }
     let named = if running.is_empty() { String::new() } else { format!(" ({})", running.join(", ")) };
     Err(CommandFailure::failed(format!(
-        "cannot migrate the namespace {}: nodes are still running{named}; stop the nodes of all its services first",
+        "cannot migrate the namespace {0}: nodes are still running{named}; stop the nodes of all its services first. \
+         If they are stopped, check that the NATS user may publish to {0}.node.*.ping",
         namespace.name
     ))
     .with("running", running))

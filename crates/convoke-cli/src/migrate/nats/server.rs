@@ -9,7 +9,7 @@ use convoke_nats::{
     Transport,
     async_nats::{
         HeaderMap, RequestErrorKind,
-        jetstream::{Context, message::StreamMessage, stream::RawMessage},
+        jetstream::{Context, context, message::StreamMessage, stream::RawMessage},
     },
 };
 use futures_util::future::try_join_all;
@@ -26,6 +26,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most messages that are read, and held in memory, at a time.
 const PAGE_MAX: u64 = 32;
+/// The server does not reply to a call that it denies.
+const NO_REPLY: &str = "no reply; the server is down, or the NATS user lacks the permission";
 /// The server's codes for a missing consumer, message and stream.
 const NOT_FOUND: [u64; 3] = [10014, 10037, 10059];
 /// The server's codes for a subject that has a message although none was expected.
@@ -84,7 +86,10 @@ impl Server {
         body: &Value,
     ) -> Result<Option<T>, CommandFailure> {
         let reply = timeout(CALL_TIMEOUT, self.jetstream.request::<_, _, Value>(verb.to_owned(), body)).await;
-        let reply = reply.map_err(|error| failed(verb, error))?.map_err(|error| failed(verb, error))?;
+        let reply = reply.map_err(|_| failed(verb, NO_REPLY))?.map_err(|error| match error.kind() {
+            context::RequestErrorKind::TimedOut => failed(verb, NO_REPLY),
+            _ => failed(verb, error),
+        })?;
         if !succeeded(verb, &reply, &NOT_FOUND)? {
             return Ok(None);
         }
