@@ -156,7 +156,12 @@ impl Envelope {
     /// Returns the version and the message ID of a newer release's envelope. Every version starts with these two.
     pub(crate) fn newer_version(text: &str) -> Option<(u64, Uuid)> {
         let mut parts = text.split(' ');
-        let version = parts.next()?.parse().ok().filter(|version| *version > 1)?;
+        let version = parts
+            .next()
+            .filter(|text| !text.starts_with('+'))?
+            .parse()
+            .ok()
+            .filter(|version| *version > 1)?;
         Some((version, parse_id(parts.next()?).ok()??))
     }
 

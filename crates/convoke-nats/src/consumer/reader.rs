@@ -162,7 +162,7 @@ impl PositionReader {
             // It is not unreadable, which a caller may skip. The events before it are still returned.
             if let Err(newer) = wire::check_format(&message) {
                 self.consumer.server.health.newer_records.report(&newer);
-                self.failure = Some(newer.to_string());
+                self.failure = Some(format!("stream sequence {}: {newer}", delivery.sequence));
                 return Ok(None);
             }
             return Ok(Some(self.event(message, &delivery)));

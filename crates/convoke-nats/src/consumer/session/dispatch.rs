@@ -71,7 +71,7 @@ impl EventConsumer {
             // Its key is unknown, so all later events wait with it. The next attach starts at this one again.
             self.server.health.newer_records.report(newer);
             session.met_newer = true;
-            return Some(SessionEnd::Lost(newer.to_string().into()));
+            return Some(SessionEnd::Lost(format!("stream sequence {sequence}: {newer}").into()));
         }
         if cursor.flight.begin(sequence, AckSubject { subject: ack, deliveries, stored }) {
             if let Some(newer) = newer {
