@@ -36,6 +36,10 @@ use crate::{
 const BATCH_TIME_MAX: Duration = Duration::from_millis(100);
 /// The same where a batch blocks all other writes. A command needs several turns, and may wait for a batch before each.
 const ONE_WRITER_BATCH_TIME_MAX: Duration = Duration::from_millis(20);
+/// On a slow database, a batch may take this many times as long as the previous one took to begin and commit.
+const BATCH_TIME_PER_OVERHEAD: u32 = 4;
+/// The limit of that extension.
+const SLOW_BATCH_TIME_MAX: Duration = Duration::from_secs(1);
 /// How often an idle writer updates its record, so that others can tell it from a blocked one.
 const HEARTBEAT: Duration = Duration::from_secs(2);
 /// The longest error that a record holds, in characters.
@@ -68,6 +72,8 @@ pub(super) struct Writer<'a> {
     /// The record as it is stored.
     record: ProjectionRecord,
     version: u64,
+    /// The time that the last batch took to begin and to commit.
+    overhead: Duration,
     /// The number of halts since the last progress.
     pub(super) failures: u32,
     pub(super) progressed: Instant,
@@ -80,6 +86,7 @@ impl<'a> Writer<'a> {
             node,
             record: ProjectionRecord::default(),
             version: 0,
+            overhead: Duration::ZERO,
             failures: 0,
             progressed: Instant::now(),
         }
@@ -170,7 +177,9 @@ impl<'a> Writer<'a> {
         feed: &Feed<'_>,
     ) -> Result<usize, Halt> {
         let (projection, config) = (self.projection, &self.node.config);
+        let beginning = Instant::now();
         let mut batch = projection.store.begin(&projection.key, self.version, config.lease).await?;
+        let to_begin = beginning.elapsed();
         let (count, ids) = if projection.is_keeper() {
             self.keep(&mut *batch, &events[..limit], &mut record).await?;
             (limit, Vec::new())
@@ -186,7 +195,9 @@ impl<'a> Writer<'a> {
         record.behind_since = waiting
             .and_then(FedEvent::stored)
             .map(|stored| millis(stored.duration_since(UNIX_EPOCH).unwrap_or_default()));
+        let committing = Instant::now();
         let committed = batch.commit(&self.signed(&mut record), &ids, config.retention).await;
+        self.overhead = to_begin + committing.elapsed();
         let version = committed.map_err(|error| self.halt_of(last, error))?;
         self.stored(record, version);
         self.note_progress();
@@ -233,7 +244,7 @@ impl<'a> Writer<'a> {
         let mut applied: HashSet<_> =
             if ids.is_empty() { HashSet::new() } else { batch.applied(&ids).await?.into_iter().collect() };
         let has_one_writer = self.node.stores.inbox.has_one_writer();
-        let until = Instant::now() + if has_one_writer { ONE_WRITER_BATCH_TIME_MAX } else { BATCH_TIME_MAX };
+        let until = Instant::now() + batch_time(has_one_writer, self.overhead, self.node.config.lease);
         let (transaction, mut count, mut ids) = (batch.lend(), 0, Vec::new());
         for fed in events {
             let (event, id) =
@@ -298,4 +309,27 @@ fn obstacle(event: &FedEvent, problem: &str) -> Halt {
     let problem =
         format!("failed to apply {}: {problem}", event.shown()).chars().take(PROBLEM_CHARS_MAX).collect();
     Halt::Obstacle(Obstacle { problem, skip_to: event.place, is_gap: false })
+}
+
+/// How long a batch takes further events. With a fixed time, a slow database would spend most of its time between batches.
+/// The transaction must end well within the lease.
+fn batch_time(has_one_writer: bool, overhead: Duration, lease: Duration) -> Duration {
+    if has_one_writer {
+        return ONE_WRITER_BATCH_TIME_MAX;
+    }
+    (overhead * BATCH_TIME_PER_OVERHEAD).min(SLOW_BATCH_TIME_MAX).min(lease / 4).max(BATCH_TIME_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batches_grow_on_a_slow_database_but_stay_within_the_lease() {
+        let ms = Duration::from_millis;
+        let times = [(2, 10_000), (200, 10_000), (900, 10_000), (900, 1000), (900, 100)]
+            .map(|(overhead, lease)| batch_time(false, ms(overhead), ms(lease)));
+        assert_eq!(times, [100, 800, 1000, 250, 100].map(ms));
+        assert_eq!(batch_time(true, ms(200), ms(10_000)), ms(20), "it would block all other writes");
+    }
 }
