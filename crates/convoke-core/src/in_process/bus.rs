@@ -374,10 +374,13 @@ impl BusHub {
         let report = membership.finish(deadline).await;
         self.free(membership);
         let jobs = self.jobs.unsettled();
-        if jobs > 0 && self.nodes.lock().is_empty() {
+        let service = &membership.identity.service;
+        let events = self.backlog(service).saturating_sub(self.jobs.waiting_for(service) as u64);
+        if (jobs > 0 || events > 0) && self.nodes.lock().is_empty() {
             tracing::warn!(
                 jobs,
-                "the in-process bus still holds jobs, which are lost when the process exits; use NATS to keep them"
+                events,
+                "the in-process bus still holds messages, which are lost when the process exits; use NATS to keep them"
             );
         }
         report
