@@ -79,7 +79,8 @@ async fn callers_that_give_up_cancel_no_connect() {
         }
     };
     let (opened, ()) = join(slow_handshakes, impatient).await;
-    assert!(opened <= CLAIM_CONNECTIONS, "{opened} connections were opened");
+    // One more reads the version of the tables.
+    assert!(opened <= CLAIM_CONNECTIONS + 1, "{opened} connections were opened");
     claim_all(&stores, LONG).await;
 }
 

@@ -1,6 +1,8 @@
 //! The handlers on a `TestApp`, with a real database and without a broker.
+use std::time::Duration;
+
 use convoke::{Mediator, SendError};
-use convoke_testing::{Faults, TestApp, eventually};
+use convoke_testing::{Faults, TestApp, eventually_within};
 use futures_util::future::join_all;
 use ledger::{
     MIGRATIONS, app,
@@ -91,11 +93,15 @@ async fn each_deposit_counts_once_while_messages_are_lost_and_duplicated() {
     let app =
         TestApp::of(app).sqlite(MIGRATIONS).faults(Faults::seeded().drop(0.05).duplicate(0.2)).start().await;
     let acme = app.with_header("tenant", "acme");
+    // A call that is lost silently ends at its timeout, so that must be much shorter than the wait.
+    let (timeout, patience) = (Duration::from_secs(2), Duration::from_secs(60));
     for number in 1..=10 {
-        let sent = || acme.send(deposit("ann", 1)).idempotency_key(format!("k{number}")).into_future();
-        eventually("the deposit is answered", sent).await;
-        let asked = || acme.query(GetBalance { account: "ann".into() }).into_future();
-        assert_eq!(eventually("the query is answered", asked).await.cents, number);
+        let key = format!("k{number}");
+        let sent =
+            || acme.send(deposit("ann", 1)).idempotency_key(key.clone()).timeout(timeout).into_future();
+        eventually_within(patience, "the deposit is answered", sent).await;
+        let asked = || acme.query(GetBalance { account: "ann".into() }).timeout(timeout).into_future();
+        assert_eq!(eventually_within(patience, "the query is answered", asked).await.cents, number);
     }
 }
 

@@ -42,13 +42,14 @@ async fn a_leader_that_lost_its_followers_is_told_and_not_overrun() {
     let stores = connect(&cluster).await;
     works(&stores, "before").await;
     let leader = eventually("somebody leads", async || cluster.leader_of(CLAIMS).await).await;
+    // on a node whose server is the one that is then cut off
+    let config = Config::new(cluster.servers()[leader].url()).profile(Profile::Ha);
+    let stores = Stores::connect_with(config, StoresConfig::default()).await.expect("the stores connect");
+    works(&stores, "on the leader").await;
     let client = async_nats::connect(cluster.servers()[leader].url()).await.expect("a client");
     let mut writes = client.subscribe("$KV.CONVOKE_CLAIMS.>").await.expect("a subscription");
     client.flush().await.expect("it listens");
     cluster.isolate(leader);
-    // on a node whose server is the one that was cut off
-    let config = Config::new(cluster.servers()[leader].url()).profile(Profile::Ha);
-    let stores = Stores::connect_with(config, StoresConfig::default()).await.expect("the stores connect");
     let begun = Instant::now();
     let error = stores.claim(&key("k"), claim(LONG)).await.expect_err("nobody stores it");
     assert_eq!(error.kind(), StoreErrorKind::Unavailable, "{error}");
