@@ -2,6 +2,7 @@
 """Builds examples/hello and prints one figure for `make bench`.
 
   debug [COMMIT]   the CPU seconds of a clean debug build outside the workspace, of the working tree or of a commit
+  static           the bytes of the stripped, static release binary, as docker/hello/Dockerfile builds it
 """
 
 import argparse
@@ -65,14 +66,31 @@ def debug(commit: str | None, folder: Path) -> float:
     return round(children_cpu_seconds() - before, 1)
 
 
+def static() -> int:
+    build = "cargo build --locked --profile small --target host-tuple -p hello --bin hello"
+    if build not in (ROOT / "docker/hello/Dockerfile").read_text():
+        raise SystemExit("docker/hello/Dockerfile has a different build command than this script")
+    flags = environment(RUSTFLAGS="-C target-feature=+crt-static")
+    command = [*build.split(), "--quiet", "--message-format", "json-render-diagnostics"]
+    messages = subprocess.run(command, cwd=ROOT, env=flags, stdout=subprocess.PIPE, check=True).stdout
+    (program,) = filter(None, (json.loads(line).get("executable") for line in messages.splitlines()))
+    if b"NEEDED" in subprocess.run(["readelf", "--dynamic", program], stdout=subprocess.PIPE, check=True).stdout:
+        raise SystemExit(f"{program} needs shared libraries")
+    subprocess.run([program, "describe"], stdout=subprocess.DEVNULL, check=True)
+    return Path(program).stat().st_size
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     builds = parser.add_subparsers(dest="build", required=True)
     of_debug = builds.add_parser("debug")
     of_debug.add_argument("commit", nargs="?")
     of_debug.add_argument("--keep", type=Path, metavar="FOLDER", help="build in this new folder and keep it, with Cargo's timing report")
+    builds.add_parser("static")
     arguments = parser.parse_args()
-    if arguments.keep:
+    if arguments.build == "static":
+        print(static())
+    elif arguments.keep:
         arguments.keep.mkdir(parents=True)
         print(debug(arguments.commit, arguments.keep.resolve()))
     else:

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Makes the peers in benches/peers available to the benchmarks, in target/peers. One that cannot be had is said and left out.
-# Usage: scripts/get-peers.sh [rust] [javascript] [python] [etcd]     (all when none is named)
+# Usage: scripts/get-peers.sh [rust] [postgres] [javascript] [python] [etcd]     (all when none is named)
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -31,6 +31,13 @@ get_rust() {
     # catga-core asks for a newer Rust than it needs.
     PATH=$PWD/$PEERS/protoc/bin:$PATH cargo build --release --locked --quiet --ignore-rust-version \
         --manifest-path "$SOURCES/rust/Cargo.toml" --target-dir "$PEERS/rust"
+}
+
+get_postgres() {
+    has cargo || return
+    [ -d "$PEERS/postgres" ] || say "building the peers on Postgres, which takes minutes"
+    # apalis checks its queries against DATABASE_URL while it compiles, unless it is told to use the results that it ships.
+    SQLX_OFFLINE=true cargo build --release --locked --quiet --manifest-path "$SOURCES/postgres/Cargo.toml" --target-dir "$PEERS/postgres"
 }
 
 # kept <language> <list of packages>: the packages of that list were installed, and the programs may have changed since.
@@ -72,11 +79,11 @@ get_python() {
 get_etcd() { scripts/get-servers.sh etcd; }
 
 mkdir -p "$PEERS"
-[ $# -gt 0 ] || set -- rust javascript python etcd
+[ $# -gt 0 ] || set -- rust postgres javascript python etcd
 for peers; do
     case $peers in
-        rust | javascript | python | etcd) ;;
-        *) die "no such peers: $peers (rust, javascript, python, etcd)" ;;
+        rust | postgres | javascript | python | etcd) ;;
+        *) die "no such peers: $peers (rust, postgres, javascript, python, etcd)" ;;
     esac
     if "get_$peers"; then say "$peers is there"; else say "$peers is left out"; fi
 done

@@ -26,6 +26,9 @@ if docker info >/dev/null 2>&1; then
     within_a_minute is_healthy
     docker exec "$container" test -s /etc/ssl/certs/ca-certificates.crt || { say "the image has no CA certificates"; exit 1; }
     say "the container is healthy"
+    docker build -f docker/hello/Dockerfile -t convoke-hello .
+    docker run --rm convoke-hello describe >/dev/null
+    say "the static image runs"
     exit
 fi
 

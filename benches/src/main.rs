@@ -16,6 +16,7 @@ mod node_runtime;
 mod outbox;
 mod peers;
 mod plot;
+mod postgres_peers;
 mod program;
 mod reads;
 mod redis_scripts;
@@ -88,7 +89,9 @@ enum Bench {
         #[command(flatten)]
         plan: Plan,
     },
-    /// The CPU time of a clean debug build of `hello` next to an earlier release.
+    /// Jobs next to apalis, and workflow steps next to DBOS, on Postgres.
+    PostgresPeers(Plan),
+    /// The CPU time of a clean debug build of `hello` next to an earlier release, and the size of its static binary.
     Builds(Plan),
     /// The node whose backlog is measured.
     #[command(hide = true)]
@@ -218,7 +221,8 @@ fn main() -> ExitCode {
         Bench::Steps(plan) => measured(&plan, &[steps::run]),
         Bench::Reads(plan) => measured(&plan, &[reads::fresh::run, reads::rebuild::run]),
         Bench::Jobs { only, plan } => measured(&plan, &JobBench::measures(&only)),
-        Bench::Builds(plan) => measured(&plan, &[builds::debug]),
+        Bench::PostgresPeers(plan) => measured(&plan, &[postgres_peers::jobs, postgres_peers::steps]),
+        Bench::Builds(plan) => measured(&plan, &[builds::debug, builds::static_binary]),
         Bench::BacklogNode { url } => limits::backlog::run_node(url).map(|()| true),
         Bench::Telemetry(plan) => measured(&plan, &[requests::observed]),
         Bench::Cluster(plan) => measured(&plan, &[cluster::run]),
@@ -271,7 +275,10 @@ const ALL: &[Measure] = &[
     cluster::run,
     idle::run,
     growth::run,
+    postgres_peers::jobs,
+    postgres_peers::steps,
     builds::debug,
+    builds::static_binary,
 ];
 
 /// Measures everything, and writes the page of results.

@@ -10,6 +10,11 @@ pub(crate) fn in_rust(name: &str) -> Option<[PathBuf; 2]> {
     Some([found("rust/release/peers")?, name.into()])
 }
 
+/// The program of the peers that run on Postgres. Its argument selects one.
+pub(crate) fn on_postgres() -> Option<PathBuf> {
+    found("postgres/release/postgres-peers")
+}
+
 /// The server of etcd.
 pub(crate) fn etcd() -> Option<PathBuf> {
     found("../tools/etcd")

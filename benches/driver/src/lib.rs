@@ -3,6 +3,7 @@
 //! A side is programs that `convoke-benches` starts. Each prints `ready`, and ends when its standard input is closed.
 //! `benches/peers/README.md` describes what one that asks reads and prints.
 
+pub mod jobs;
 pub mod store;
 
 use std::{

@@ -1,0 +1,21 @@
+# syntax=docker/dockerfile:1
+# The smallest service, as one static binary. Build it from the project's root: docker build -f docker/hello/Dockerfile -t convoke-hello .
+
+FROM rust:1-slim-bookworm AS build
+WORKDIR /source
+COPY . .
+# With `--target`, this flag does not apply to procedural macros, which cannot be linked statically.
+ENV RUSTFLAGS="-C target-feature=+crt-static"
+RUN --mount=type=cache,target=/usr/local/cargo/registry \
+    --mount=type=cache,target=/source/target \
+    cargo build --locked --profile small --target host-tuple -p hello --bin hello && cp target/*/small/hello /hello
+
+FROM scratch
+# TLS connections to hosted services need the CA certificates.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+COPY --from=build /hello /hello
+USER 10001
+# Listens on all addresses. A platform's own PORT replaces this one.
+ENV PORT=8080
+EXPOSE 8080
+ENTRYPOINT ["/hello"]
