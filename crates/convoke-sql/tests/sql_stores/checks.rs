@@ -97,9 +97,10 @@ async fn the_stores_connect_with_the_credentials_that_the_pool_has_now() {
     let rotate = "CREATE ROLE next LOGIN IN ROLE app; ALTER ROLE app NOLOGIN";
     raw_sql(rotate).execute(&admin).await.expect("the rotation");
     let disconnect = "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE usename = 'app'";
-    raw_sql(disconnect).execute(&admin).await.expect("the old sessions end");
     let rejected = async || {
-        let error = claim(&stores, "k").await.expect_err("the old credentials are rejected");
+        // A session that logged in just before the rotation may not be listed yet, and works until it is ended.
+        raw_sql(disconnect).execute(&admin).await.expect("the old sessions end");
+        let Err(error) = claim(&stores, "k").await else { return false };
         assert_eq!(error.kind(), StoreErrorKind::Unavailable, "no message may fail for good: {error}");
         error.to_string().contains("not permitted to log in")
     };

@@ -186,11 +186,13 @@ async fn compatible_declarations_of_a_newer_format_are_used_as_they_are_and_noth
     };
     run("n1", 0..5).await;
 
-    let later = json!({"metadata": format_9(5), "compression": "s2", "max_bytes": 3_u64 << 30});
+    let later = json!({"metadata": format_9(5), "compression": "s2"});
     for name in [EVENTS, JOBS.0, NODES, "KV_CONVOKE_CLAIMS", "KV_CONVOKE_INBOX"] {
         operator.edit_stream(name, later.clone()).await;
     }
-    operator.edit_stream(EVENTS, json!({"subjects": ["convoke.evt.>", "convoke.evt9.>"]})).await;
+    // The server reserves each limit on its disk, so this one is only a little above the default.
+    let later = json!({"subjects": ["convoke.evt.>", "convoke.evt9.>"], "max_bytes": 1025 << 20});
+    operator.edit_stream(EVENTS, later).await;
     let later = json!({"metadata": format_9(5), "ack_wait": 9_000_000_000_u64, "max_deliver": 99});
     for (stream, name) in [(EVENTS, GROUP), JOBS] {
         operator.edit_consumer(stream, name, later.clone()).await;
