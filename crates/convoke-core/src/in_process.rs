@@ -7,6 +7,7 @@ mod dead_letters;
 mod delayed;
 mod history;
 mod jobs;
+mod last_node;
 mod log;
 mod member;
 mod partitions;

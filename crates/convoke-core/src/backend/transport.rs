@@ -474,7 +474,8 @@ pub struct LeaveReport {
     pub finished: u64,
     /// Events that were requeued for another node, or for this node's next start.
     pub handed_back: u64,
-    /// Requests and events that were cancelled at the deadline.
+    /// Requests and events that were cancelled at the deadline. After [`Node::run_until`](crate::Node::run_until), also the
+    /// messages that end with an in-process bus.
     pub lost: u64,
     /// Messages still in the service's outbox. Another node, or this node after a restart, will publish them.
     pub waiting: u64,

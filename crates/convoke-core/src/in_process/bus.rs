@@ -207,6 +207,16 @@ impl BusHub {
         own.sum::<u64>() + (jobs + in_hand) as u64
     }
 
+    /// The numbers of jobs, including delayed ones, and of the service's events that are not settled.
+    pub(super) fn unsettled(&self, service: &str) -> (u64, u64) {
+        let events = self.backlog(service).saturating_sub(self.jobs.waiting_for(service) as u64);
+        (self.jobs.unsettled() as u64, events)
+    }
+
+    pub(super) fn node_count(&self) -> usize {
+        self.nodes.lock().len()
+    }
+
     pub(super) fn encodes(&self) -> bool {
         self.encodes.load(Ordering::Relaxed)
     }
@@ -373,9 +383,7 @@ impl BusHub {
         self.withdraw(membership);
         let report = membership.finish(deadline).await;
         self.free(membership);
-        let jobs = self.jobs.unsettled();
-        let service = &membership.identity.service;
-        let events = self.backlog(service).saturating_sub(self.jobs.waiting_for(service) as u64);
+        let (jobs, events) = self.unsettled(&membership.identity.service);
         if (jobs > 0 || events > 0) && self.nodes.lock().is_empty() {
             tracing::warn!(
                 jobs,

@@ -245,6 +245,9 @@ impl Node {
 
     /// Runs until `shutdown` completes, and then shuts down gracefully.
     ///
+    /// The last node of an in-process bus first handles its backlog, for up to half of `leave_timeout`. The report counts the
+    /// remaining messages as lost.
+    ///
     /// # Errors
     /// Returns early after a permanent failure, such as credentials that the broker rejects on reconnection.
     #[doc(alias = "graceful shutdown")]
@@ -253,7 +256,7 @@ impl Node {
             () = shutdown => None,
             sentence = self.failure() => Some(sentence),
         };
-        let report = self.stop().await;
+        let report = self.left(true).await;
         match failed {
             None => Ok(report),
             Some(sentence) => Err(Error::start(sentence)),
@@ -290,17 +293,23 @@ impl Node {
     #[doc(alias = "shutdown")]
     #[doc(alias = "drain")]
     pub async fn stop(self) -> LeaveReport {
-        self.left().await
+        self.left(false).await
     }
 
     /// Boxed, as a start is.
-    fn left(self) -> BoxFuture<'static, LeaveReport> {
-        Box::pin(self.leave())
+    fn left(self, ends_program: bool) -> BoxFuture<'static, LeaveReport> {
+        Box::pin(self.leave(ends_program))
     }
 
-    async fn leave(mut self) -> LeaveReport {
+    async fn leave(mut self, ends_program: bool) -> LeaveReport {
+        let inner = self.inner.clone();
+        let deadline = Instant::now() + inner.config.leave_timeout;
+        let ending_bus = inner.transport.in_process().filter(|bus| ends_program && bus.is_last_node());
+        if let Some(bus) = ending_bus {
+            self.stop_notice().give();
+            bus.finish_backlog(&inner.identity.service, deadline - inner.config.leave_timeout / 2).await;
+        }
         self.inner.stop();
-        let deadline = Instant::now() + self.inner.config.leave_timeout;
         if let Some(leading) = &self.inner.leading {
             leading.step_down(deadline).await;
         }
@@ -312,6 +321,9 @@ impl Node {
         // Each releases its lease, so that another node continues at once.
         let _ = timeout_at(deadline, async { while self.projections.join_next().await.is_some() {} }).await;
         report.waiting = self.inner.drain_outbox(deadline).await;
+        if let Some(bus) = ending_bus {
+            bus.count_losses(&inner.identity.service, &mut report);
+        }
         let closed = Instant::now() + CLOSE_TIMEOUT;
         let left = async {
             if let Some(leading) = &self.inner.leading {

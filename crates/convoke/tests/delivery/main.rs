@@ -2,6 +2,7 @@
 
 mod dead;
 mod jobs;
+mod last_node;
 mod letters;
 mod order;
 mod partitions;
