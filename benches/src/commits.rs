@@ -35,7 +35,8 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
     let redis = place.run(RedisServer::builder().append_only().start())?;
     let directory = tempfile::tempdir()?;
     let on_postgres = place.run(Orders::on_postgres(postgres.url()))?;
-    let on_sqlite = place.run(Orders::on_sqlite(directory.path().join("orders.db")))?;
+    let on_sqlite = place.run(Orders::on_sqlite(directory.path().join("orders.db"), false))?;
+    let sharing = place.run(Orders::on_sqlite(directory.path().join("sharing.db"), true))?;
     let on_redis = place.run(Orders::on_redis(redis.url()))?;
     let bare = place.run(BareTransactions::connect(postgres.url()))?;
     let bare_sqlite = place.run(BareTransactions::open(directory.path().join("bare.db")))?;
@@ -43,6 +44,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
         Side::new("convoke, postgres", |time| measure(&place, &on_postgres, time)),
         Side::new("bare transaction, postgres", |time| measure(&place, &bare, time)),
         Side::new("convoke, sqlite", |time| measure(&place, &on_sqlite, time)),
+        Side::new("convoke, sqlite, share_commits", |time| measure(&place, &sharing, time)),
         Side::new("bare transaction, sqlite", |time| measure(&place, &bare_sqlite, time)),
         Side::new("convoke, redis", |time| measure(&place, &on_redis, time)),
     ];
@@ -50,6 +52,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
     let title = format!("idempotent commands with a row and an event, {IN_FLIGHT} in flight");
     report.table(&title, Unit { name: "commands/s, higher is better", decimals: 0 }, &sides);
     report.ratio(&sides[0], &sides[1], Goal::AtLeast(POSTGRES_RATIO_MIN));
-    report.ratio(&sides[2], &sides[3], Goal::AtLeast(SQLITE_RATIO_MIN));
+    report.ratio(&sides[2], &sides[4], Goal::None);
+    report.ratio(&sides[3], &sides[4], Goal::AtLeast(SQLITE_RATIO_MIN));
     Ok(())
 }

@@ -62,12 +62,13 @@ impl Orders {
         Ok(Self(Arc::new(app.stores(stores.clone()).state(stores).start().await?)))
     }
 
-    pub(super) async fn on_sqlite(file: PathBuf) -> Result<Self, BoxError> {
+    pub(super) async fn on_sqlite(file: PathBuf, share_commits: bool) -> Result<Self, BoxError> {
         let options = SqliteConnectOptions::new().filename(file).create_if_missing(true);
         let pool = SqlitePool::connect_with(options).await?;
         sqlx::query(ORDERS).execute(&pool).await?;
         sql::Stores::migrate(&pool).await?;
-        let stores = sql::Stores::connect(&pool).await?;
+        let stores =
+            sql::Stores::connect_with(&pool, sql::Config::default().share_commits(share_commits)).await?;
         let app = App::new("on-sqlite").function(place_on_sqlite);
         Ok(Self(Arc::new(app.stores(stores.clone()).state(stores).start().await?)))
     }

@@ -100,7 +100,8 @@ fn judge_tables(about: &str, version: Option<i64>) -> Finding {
                 None => "update the tables",
             }),
         None => Finding::error(about, "Convoke's tables are missing from the database").remedy(format!(
-            "call `Stores::migrate`, or apply what `convoke sql schema --database {about}` prints"
+            "call `Stores::migrate`, or apply what `convoke sql schema --database {about}` prints; \
+             `convoke::run` creates them at startup"
         )),
     }
 }

@@ -93,6 +93,9 @@ impl<D: SqlDatabase> IdempotencyStore for Stores<D> {
         Box::pin(async move {
             check_size(&outcome)?;
             self.checked().await.map_err(store_error)?;
+            if self.inner.shared_transactions.saw_lost_rows(key, holder.fence).await {
+                return self.release(key, holder, Duration::ZERO).await.map(|()| false);
+            }
             let change = ClaimChange::Complete(outcome.clone());
             if self
                 .inner

@@ -103,6 +103,11 @@ impl<D: SqlDatabase> Stores<D> {
                     "the handler's `convoke_sql::Tx` is still in use: drop it before the handler returns",
                 ));
             }
+            (TransactionStage::Ready(transaction), _) if !transaction.is_open() => {
+                return Err(StoreError::refused(
+                    "the handler's `convoke_sql::Tx` was rolled back before it returned: do not cancel a nested `begin`",
+                ));
+            }
             (TransactionStage::Ready(transaction), Some(handler)) => {
                 if D::ONE_WRITER {
                     attempt.write_shared(transaction, &self.inner.shared_transactions).await
@@ -110,6 +115,7 @@ impl<D: SqlDatabase> Stores<D> {
                     attempt.write_with_handler(transaction, handler, idle_max).await
                 }
             }
+            _ if self.rests_on_lost_rows(record).await => return Ok(SplitCommit::Conflict),
             _ => self.write_alone(attempt, idle_max).await,
         };
         match written {
@@ -131,6 +137,11 @@ impl<D: SqlDatabase> Stores<D> {
             }
             Err(error) => Err(store_error(error)),
         }
+    }
+
+    async fn rests_on_lost_rows(&self, record: CompletionRecord<'_>) -> bool {
+        let CompletionRecord::Claim { key, holder, .. } = record else { return false };
+        self.inner.shared_transactions.saw_lost_rows(key, holder.fence).await
     }
 
     /// Writes a commit in a transaction of the stores.

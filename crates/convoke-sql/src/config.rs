@@ -18,11 +18,17 @@ pub struct Config {
     pub profile: Profile,
     /// The names of findings that must not prevent startup, such as `postgres.fsync`. Default: none.
     pub accept: Vec<String>,
+    /// Lets handlers that wait for SQLite's writer share one transaction, and so one sync of the disk. Default: `false`.
+    ///
+    /// Enable it only if your handlers read through their [`Tx`](crate::Tx) whatever decides their writes. Another connection
+    /// does not see the rows of the handlers before yours, so an update that is based on its reads can overwrite theirs.
+    #[doc(alias = "group commit")]
+    pub share_commits: bool,
 }
 
 impl Default for Config {
     fn default() -> Self {
-        Self { connections_max: 22, profile: Profile::Fast, accept: Vec::new() }
+        Self { connections_max: 22, profile: Profile::Fast, accept: Vec::new(), share_commits: false }
     }
 }
 
@@ -38,6 +44,13 @@ impl Config {
     #[must_use]
     pub fn profile(mut self, profile: Profile) -> Self {
         self.profile = profile;
+        self
+    }
+
+    /// Sets whether handlers on SQLite [share their commits](#structfield.share_commits).
+    #[must_use]
+    pub fn share_commits(mut self, share: bool) -> Self {
+        self.share_commits = share;
         self
     }
 

@@ -31,6 +31,8 @@ pub struct LaneConnection<D: SqlDatabase> {
     broken: Option<String>,
     /// The schema of Convoke's tables, if statements must name it because a handler may have changed `search_path`.
     pub(crate) schema: Option<Arc<str>>,
+    /// True if a handler has had the transaction, and may have ended it.
+    pub(crate) is_for_handler: bool,
     /// The turns that a handler took before that of the lane.
     pub(crate) handler_turns: [Turn; 3],
     /// The handlers that share the transaction. A rollback undoes only the running one, and commits the others.
@@ -48,6 +50,7 @@ impl<D: SqlDatabase> LaneConnection<D> {
             in_transaction: false,
             broken: None,
             schema: None,
+            is_for_handler: false,
             handler_turns,
             group: None,
             stopwatch: None,
@@ -80,6 +83,11 @@ impl<D: SqlDatabase> LaneConnection<D> {
             }
         }
         Ok(())
+    }
+
+    /// Returns `false` if sqlx has rolled the transaction back, as it does when a nested `begin` is cancelled.
+    pub(crate) fn is_open(&self) -> bool {
+        D::TransactionManager::get_transaction_depth(self) > 0
     }
 
     pub(crate) async fn rollback(mut self) -> Result<(), sqlx::Error> {
@@ -142,7 +150,7 @@ impl<D: SqlDatabase> Drop for LaneConnection<D> {
         if let Some(group) = self.group.take().filter(|group| group.has_finished()) {
             let mut rest = Self::new(self.lane.clone(), connection, self.turn.take());
             (rest.in_transaction, rest.broken) = (true, self.broken.take());
-            tokio::spawn(group.commit_finished(rest));
+            group.end(rest);
             return;
         }
         if self.in_transaction {

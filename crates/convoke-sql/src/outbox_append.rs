@@ -6,7 +6,7 @@ use convoke_core::backend::outbox::{CommitReceipt, RelayOwner, RelaySettings, Ro
 use crate::{
     connection::LaneConnection,
     database::{SqlDatabase, SqlValue, StoredRow, fetch},
-    shared_transaction::verify,
+    shared_transaction::{take_verification, verify},
     statement::Statement,
 };
 
@@ -145,14 +145,16 @@ pub(crate) async fn complete_and_append<D: SqlDatabase>(
 ) -> Result<Completed, sqlx::Error> {
     let row = [SqlValue::Bytes(row.id.as_bytes()), SqlValue::Bytes(&row.bytes)];
     let values = [&reservation(outbox, slot, 1)[..], &row, &completion].concat();
-    let statement = match connection.group {
-        Some(_) => &VERIFY_COMPLETE_AND_INSERT,
-        None if D::WRITES_IN_WITH => &COMPLETE_AND_INSERT,
-        None => &COMPLETE_AND_INSERT_IN_STEPS,
+    let statement = if connection.is_for_handler && D::ONE_WRITER {
+        &VERIFY_COMPLETE_AND_INSERT
+    } else if D::WRITES_IN_WITH {
+        &COMPLETE_AND_INSERT
+    } else {
+        &COMPLETE_AND_INSERT_IN_STEPS
     };
     let mut rows = fetch::<D>(connection, statement, &values).await?;
-    if let Some(group) = &mut connection.group {
-        group.take_verification(&mut rows);
+    if connection.is_for_handler && D::ONE_WRITER {
+        take_verification(connection, &mut rows);
     }
     Ok(match rows.pop() {
         Some(reserved) if reserved.count(1) > 0 => Completed::Appended(receipt(slot, 1, &reserved)),

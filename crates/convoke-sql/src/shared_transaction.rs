@@ -1,10 +1,13 @@
 //! Group commit for handlers on SQLite: those that wait for the writer run one after the other in one transaction.
 //!
+//! The application must enable it, because its other connections do not see the finished handlers' rows.
+//!
 //! Each runs in a savepoint, so its failure undoes only its own writes. A handler that has finished parks the open transaction for
 //! the next one, and waits for the commit. Dropping the connection undoes the current handler, and commits the finished ones.
 //!
 //! A handler cannot be interrupted without running it again, so only handlers that were quick so far take part. They must also have
-//! a claim. Then even a rejection, which may rest on uncommitted rows, needs the writer and so is answered after the commit.
+//! a claim. A rejection may rest on uncommitted rows, so it is stored only after they are committed. If they are lost, its handler
+//! runs again.
 use std::{
     collections::HashMap,
     sync::{
@@ -14,10 +17,13 @@ use std::{
     time::Duration,
 };
 
-use convoke_core::{Context, backend::sync::Mutex};
+use convoke_core::{
+    Context,
+    backend::{store::ClaimKey, sync::Mutex},
+};
 use sqlx::SqlSafeStr as _;
 use tokio::{
-    sync::oneshot,
+    sync::{oneshot, watch},
     time::{Instant, sleep_until},
 };
 use tracing::warn;
@@ -44,11 +50,11 @@ macro_rules! savepoints {
 /// Counts the parts of the schema through which one handler can fail or roll back the whole transaction.
 const OPEN: &str = concat!(
     "SELECT count(*) FROM sqlite_schema WHERE sql LIKE '%INITIALLY%DEFERRED%' OR sql LIKE '%ROLLBACK%';
-    PRAGMA schema_version; ",
+    PRAGMA schema_version; RELEASE a_handler_must_not_end_its_transaction; ",
     savepoints!()
 );
 const JOIN: &str = concat!("RELEASE convoke_handler; ", savepoints!());
-/// Checks what a handler has done to the transaction, before its outcome is written. It returns two rows.
+/// Checks what a handler has done to its transaction, shared or not, before its outcome is written. It returns two rows.
 macro_rules! verify {
     () => {
         "RELEASE a_handler_must_not_end_its_transaction; PRAGMA defer_foreign_keys; PRAGMA schema_version"
@@ -59,6 +65,7 @@ const UNDO: &str = "ROLLBACK TO convoke_handler";
 
 /// Passes the writer's open transaction from one handler to the next.
 pub(crate) struct SharedTransactions<D: SqlDatabase> {
+    is_enabled: bool,
     parked: Arc<Mutex<Option<LaneConnection<D>>>>,
     /// The handlers that wait for the writer and may share a transaction.
     waiting: AtomicUsize,
@@ -71,6 +78,20 @@ struct History {
     /// A handler that has not had a transaction yet is missing.
     by_handler: Mutex<HashMap<Box<str>, Instant>>,
     all: Mutex<Option<Instant>>,
+    /// One is enough: there is one writer, and no transaction is shared for a long time after a loss.
+    seen_rows: watch::Sender<SeenRows>,
+}
+
+/// An attempt, by its claim's key and fence.
+type Attempt = (ClaimKey, u64);
+
+/// The state of the uncommitted rows that the latest attempt to leave a shared transaction has seen.
+#[derive(Default)]
+enum SeenRows {
+    #[default]
+    Committed,
+    Committing(Attempt),
+    Lost(Attempt),
 }
 
 /// The handlers of one transaction.
@@ -79,6 +100,8 @@ pub(crate) struct Group {
     finished: Vec<oneshot::Sender<()>>,
     /// True while the savepoint has the writes of a handler that has not finished.
     has_running: bool,
+    /// The running handler, if it has seen the rows of finished ones.
+    reader: Option<Attempt>,
     /// True if the running handler may have deferred a constraint. It must be the last one, so that a failed commit is its own.
     must_end: bool,
     gathers_until: Option<Instant>,
@@ -97,13 +120,19 @@ pub(crate) struct Stopwatch {
 }
 
 impl<D: SqlDatabase> SharedTransactions<D> {
-    pub(crate) fn new() -> Self {
-        Self { parked: Arc::new(Mutex::new(None)), waiting: AtomicUsize::new(0), history: Arc::default() }
+    pub(crate) fn new(is_enabled: bool) -> Self {
+        let is_enabled = is_enabled && D::ONE_WRITER;
+        Self {
+            is_enabled,
+            parked: Arc::new(Mutex::new(None)),
+            waiting: AtomicUsize::new(0),
+            history: Arc::default(),
+        }
     }
 
     /// Returns `None` if this handler has to commit alone.
     pub(crate) fn line_up(&self, cx: &Context) -> Option<Waiting<'_>> {
-        let may_share = D::ONE_WRITER && cx.fence().is_some() && self.history.allows(cx.handler());
+        let may_share = self.is_enabled && cx.fence().is_some() && self.history.allows(cx.handler());
         may_share.then(|| {
             self.waiting.fetch_add(1, Ordering::Relaxed);
             Waiting(&self.waiting)
@@ -111,7 +140,7 @@ impl<D: SqlDatabase> SharedTransactions<D> {
     }
 
     pub(crate) fn stopwatch(&self, cx: &Context) -> Option<Stopwatch> {
-        D::ONE_WRITER.then(|| Stopwatch {
+        self.is_enabled.then(|| Stopwatch {
             handler: cx.handler().into(),
             since: Instant::now(),
             history: Arc::clone(&self.history),
@@ -132,6 +161,7 @@ impl<D: SqlDatabase> SharedTransactions<D> {
         let group = Group {
             finished,
             has_running: true,
+            reader: None,
             must_end: false,
             gathers_until: None,
             schema_version,
@@ -146,11 +176,24 @@ impl<D: SqlDatabase> SharedTransactions<D> {
     }
 
     /// Takes the parked transaction for the next handler.
-    pub(crate) async fn join(&self) -> Option<LaneConnection<D>> {
+    pub(crate) async fn join(&self, cx: &Context) -> Option<LaneConnection<D>> {
         let mut connection = self.parked.lock().take()?;
         execute(&mut connection, JOIN).await.ok()?; // the handler then begins its own, and gets its own error
-        connection.group.as_mut()?.has_running = true;
+        let group = connection.group.as_mut()?;
+        (group.has_running, group.reader) = (true, cx.claim_key().cloned().zip(cx.fence()));
         Some(connection)
+    }
+
+    /// Returns `true` if this attempt has seen other handlers' rows that were never committed. Its outcome must not be stored.
+    pub(crate) async fn saw_lost_rows(&self, key: &ClaimKey, fence: u64) -> bool {
+        if !self.is_enabled {
+            return false;
+        }
+        let is_this = |attempt: &Attempt| attempt.1 == fence && attempt.0 == *key;
+        let mut seen_rows = self.history.seen_rows.subscribe();
+        let settled =
+            seen_rows.wait_for(|rows| !matches!(rows, SeenRows::Committing(of) if is_this(of))).await;
+        matches!(settled.as_deref(), Ok(SeenRows::Lost(of)) if is_this(of))
     }
 
     /// Starts the commit of the parked transaction, because the next user of the writer cannot share it.
@@ -158,14 +201,10 @@ impl<D: SqlDatabase> SharedTransactions<D> {
         drop(self.parked.lock().take());
     }
 
-    /// Runs [`verify!`] if the transaction is shared.
+    /// Runs [`verify!`].
     pub(crate) async fn verify(connection: &mut LaneConnection<D>) -> Result<(), sqlx::Error> {
-        if connection.group.is_some() {
-            let mut rows = execute(connection, verify!()).await?;
-            if let Some(group) = &mut connection.group {
-                group.take_verification(&mut rows);
-            }
-        }
+        let mut rows = execute(connection, verify!()).await?;
+        take_verification(connection, &mut rows);
         Ok(())
     }
 
@@ -204,7 +243,7 @@ impl<D: SqlDatabase> SharedTransactions<D> {
             return Some((connection, finished));
         };
         group.finished.push(finished);
-        group.has_running = false;
+        (group.has_running, group.reader) = (false, None);
         if group.gathers_until.is_none() {
             let (until, parked) = (*group.gathers_until.insert(now + GATHER_MAX), Arc::clone(&self.parked));
             // The waiting handlers may give up.
@@ -226,13 +265,6 @@ impl Group {
         !self.finished.is_empty()
     }
 
-    /// Removes the rows of [`verify!`] from the front of a result.
-    pub(crate) fn take_verification(&mut self, rows: &mut Vec<StoredRow>) {
-        let [defers, schema_version] = two_numbers(rows);
-        self.must_end = defers != 0 || schema_version != self.schema_version;
-        rows.drain(..rows.len().min(2));
-    }
-
     /// Tells the finished handlers that they are committed.
     pub(crate) fn note_commit(&mut self) {
         for finished in self.finished.drain(..) {
@@ -240,11 +272,15 @@ impl Group {
         }
     }
 
-    /// Undoes the running handler, and commits the finished ones.
-    pub(crate) async fn commit_finished<D: SqlDatabase>(
-        mut self: Box<Self>,
-        mut connection: LaneConnection<D>,
-    ) {
+    /// Undoes the running handler, and commits the finished ones in a new task.
+    pub(crate) fn end<D: SqlDatabase>(self: Box<Self>, connection: LaneConnection<D>) {
+        if let Some(reader) = &self.reader {
+            self.history.seen_rows.send_replace(SeenRows::Committing(reader.clone()));
+        }
+        tokio::spawn(self.commit_finished(connection));
+    }
+
+    async fn commit_finished<D: SqlDatabase>(mut self: Box<Self>, mut connection: LaneConnection<D>) {
         let committed = async {
             if self.has_running {
                 execute(&mut connection, UNDO).await?;
@@ -252,6 +288,10 @@ impl Group {
             within::<D, _>(connection.commit()).await
         };
         let committed = committed.await;
+        if let Some(reader) = self.reader.take() {
+            let rows = if committed.is_ok() { SeenRows::Committed } else { SeenRows::Lost(reader) };
+            self.history.seen_rows.send_replace(rows);
+        }
         match connection.noted(committed) {
             Ok(()) => self.note_commit(),
             Err(error) => {
@@ -292,6 +332,18 @@ impl Drop for Stopwatch {
             *from = now + ALONE_FOR;
         }
     }
+}
+
+/// Removes the rows of [`verify!`] from the front of a result.
+pub(crate) fn take_verification<D: SqlDatabase>(
+    connection: &mut LaneConnection<D>,
+    rows: &mut Vec<StoredRow>,
+) {
+    if let Some(group) = &mut connection.group {
+        let [defers, schema_version] = two_numbers(rows);
+        group.must_end = defers != 0 || schema_version != group.schema_version;
+    }
+    rows.drain(..rows.len().min(2));
 }
 
 async fn execute<D: SqlDatabase>(

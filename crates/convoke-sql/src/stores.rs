@@ -152,7 +152,7 @@ impl<D: SqlDatabase> Stores<D> {
             outcome_queue: BatchQueue::start(&lanes.outcomes, OUTCOME_WAIT_MAX),
             lease_queue: BatchQueue::start(&lanes.renewals, D::ANSWER_TIMEOUT),
             settle_queue: BatchQueue::start(&lanes.statements, SETTLE_WAIT_MAX),
-            shared_transactions: SharedTransactions::new(),
+            shared_transactions: SharedTransactions::new(config.share_commits),
             watched_handlers: WatchedHandlers::default(),
             probe: Probe::new(),
             projections: ProjectionState::default(),

@@ -13,7 +13,11 @@ use std::{
 use convoke_core::{
     __private::OpenTransaction,
     BoxFuture, Context, Extract, Fault,
-    backend::{outbox::Writes, store::StoreError, sync::Mutex},
+    backend::{
+        outbox::Writes,
+        store::{StoreError, StoreErrorKind},
+        sync::Mutex,
+    },
     wiring::{Need, Wiring},
 };
 use tokio::time::{Instant, timeout_at};
@@ -186,8 +190,13 @@ impl<D: SqlDatabase> Extract for Tx<D> {
     }
 
     async fn extract(stores: &Stores<D>, cx: &Context) -> Result<Self, Fault> {
-        stores.begin(cx).await.map_err(Fault::new)
+        stores.begin(cx).await.map_err(argument_fault)
     }
+}
+
+/// The fault of a handler whose transaction argument could not begin.
+pub(crate) fn argument_fault(error: StoreError) -> Fault {
+    if error.kind() == StoreErrorKind::Unavailable { Fault::unstarted(error) } else { Fault::new(error) }
 }
 
 impl<D: SqlDatabase> Stores<D> {
@@ -232,7 +241,7 @@ impl<D: SqlDatabase> Stores<D> {
         let may_share = waiting.map(drop).is_some();
         if may_share && shared.has_parked() {
             end_wait(cx, &mut since, by).await?;
-            if let Some(mut connection) = shared.join().await {
+            if let Some(mut connection) = shared.join(cx).await {
                 connection.handler_turns = turns;
                 return Ok((connection, None));
             }
@@ -248,7 +257,7 @@ impl<D: SqlDatabase> Stores<D> {
             }
             let problem = match connection.begin(D::begin_for_handler(open_max)).await {
                 Ok(()) => {
-                    connection.handler_turns = turns;
+                    (connection.handler_turns, connection.is_for_handler) = (turns, true);
                     connection.schema = self.inner.server.get().and_then(|server| server.schema.clone());
                     if may_share {
                         shared.open(&mut connection).await.map_err(store_error)?;

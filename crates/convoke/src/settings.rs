@@ -224,7 +224,7 @@ impl Settings {
         let mut config = convoke_sql::Config::default().profile(self.profile);
         config.accept.clone_from(&self.accept);
         config.connections_max = self.database.connections_max.unwrap_or(config.connections_max);
-        config
+        config.share_commits(self.database.share_commits)
     }
 
     /// Returns the variables that look like Convoke's and set nothing, as misspelled ones do.

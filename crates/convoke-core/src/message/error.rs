@@ -202,6 +202,16 @@ impl DeliveryError {
         }
     }
 
+    /// The end of a request after this number of attempts. If the only one could not start, the caller can safely retry.
+    pub(crate) fn after_attempts(self, attempts: u32) -> Self {
+        match self {
+            Self::Faulted(fault) if attempts == 1 && fault.is_unstarted() => {
+                Self::Unavailable(fault.to_string())
+            }
+            failed => failed,
+        }
+    }
+
     /// The end of a request whose earlier run may have done something: "nothing ran" is true of the last one only.
     pub(crate) fn after_a_run(self) -> Self {
         if self.executed() == Executed::No { Self::Disconnected } else { self }

@@ -111,6 +111,8 @@ struct FaultCause {
     poison: bool,
     /// True if something that a step needs was away: nothing failed.
     away: bool,
+    /// True if the handler could not start, because the store of one of its arguments is unavailable.
+    unstarted: bool,
     signal: Option<Signal>,
     /// The workflow step that returned the fault.
     step: Option<Box<str>>,
@@ -132,6 +134,7 @@ impl Fault {
             retry_after: None,
             poison: false,
             away: false,
+            unstarted: false,
             signal: None,
             step: None,
         }))
@@ -151,6 +154,16 @@ impl Fault {
     /// Returns `true` if a service or a broker that a step needs was unavailable.
     pub(crate) fn is_away(&self) -> bool {
         self.0.away
+    }
+    /// The fault of an argument whose store is unavailable.
+    #[doc(hidden)]
+    pub fn unstarted(source: impl Into<BoxError>) -> Self {
+        let mut fault = Self::new(source);
+        fault.0.unstarted = true;
+        fault
+    }
+    pub(crate) fn is_unstarted(&self) -> bool {
+        self.0.unstarted
     }
     /// The end of a run that waits for an event.
     pub(crate) fn waiting(text: String) -> Self {

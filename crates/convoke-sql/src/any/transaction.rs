@@ -118,7 +118,7 @@ impl Extract for AnyTx {
     }
 
     async fn extract(database: &Database, cx: &Context) -> Result<Self, Fault> {
-        database.begin(cx).await.map_err(Fault::new)
+        database.begin(cx).await.map_err(crate::transaction::argument_fault)
     }
 }
 

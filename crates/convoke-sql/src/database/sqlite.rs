@@ -65,8 +65,10 @@ impl SqlDatabase for Sqlite {
         }
     }
 
-    fn begin_for_handler(idle_max: Duration) -> SqlStr {
-        Self::begin(Durability::Synced, idle_max)
+    /// SQLite rolls back by itself after some errors. The commit notices that the savepoint is gone.
+    fn begin_for_handler(_: Duration) -> SqlStr {
+        "PRAGMA synchronous = FULL; BEGIN IMMEDIATE; SAVEPOINT a_handler_must_not_end_its_transaction"
+            .into_sql_str()
     }
 
     fn begin_batch(_: Duration) -> SqlStr {

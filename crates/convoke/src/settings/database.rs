@@ -13,13 +13,15 @@ pub struct DatabaseSettings {
     pub pool_size: NonZeroU32,
     /// The maximum number of Postgres connections that the stores open in addition. Default: 22.
     pub connections_max: Option<u32>,
+    /// Lets handlers on SQLite share one transaction. Your handlers must then read through their `Tx`. Default: `false`.
+    pub share_commits: bool,
 }
 
 const POOL_SIZE: NonZeroU32 = NonZeroU32::new(10).expect("it is not zero");
 
 impl Default for DatabaseSettings {
     fn default() -> Self {
-        Self { url: None, pool_size: POOL_SIZE, connections_max: None }
+        Self { url: None, pool_size: POOL_SIZE, connections_max: None, share_commits: false }
     }
 }
 
@@ -29,6 +31,7 @@ impl fmt::Debug for DatabaseSettings {
             .field("url", &self.url.as_ref().map(|_| "***"))
             .field("pool_size", &self.pool_size)
             .field("connections_max", &self.connections_max)
+            .field("share_commits", &self.share_commits)
             .finish()
     }
 }

@@ -88,6 +88,14 @@ impl World {
 }
 
 #[tokio::test]
+async fn a_command_whose_transaction_gets_no_connection_is_unavailable_and_has_not_run() {
+    let Some(world) = World::start("no connection for a transaction").await else { return };
+    world.pool.close().await;
+    let error = world.place("a", 1, Ends::Well).await.unwrap_err();
+    assert!(matches!(error, SendError::Unavailable(_)), "{error:?}");
+}
+
+#[tokio::test]
 async fn rows_outcome_and_events_are_there_together_or_not_at_all() {
     let test = "rows_outcome_and_events_are_there_together_or_not_at_all";
     let Some(world) = World::start(test).await else { return };

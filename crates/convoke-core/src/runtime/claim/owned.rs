@@ -4,7 +4,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{debug, warn};
 use uuid::Uuid;
 
@@ -113,10 +113,13 @@ impl<'a> OwnedClaim<'a> {
         staged: &StagedMessages,
     ) -> Result<RecordedUnit, CommitError> {
         let unit = UnitOfWork::new(record, staged)?;
-        if matches!(self.waiter, Waiter::Stream) {
-            return self.commit_until_answered(unit).await;
+        let Waiter::Caller(deadline) = self.waiter else { return self.commit_until_answered(unit).await };
+        let mut until = Instant::now() + COMMIT_TIMEOUT + unit.extra_time();
+        // With one writer, a slow commit is waiting for another handler, and the store is not failing.
+        if self.server.node.stores.inbox.has_one_writer() {
+            until = until.max(deadline);
         }
-        let committed = timeout(COMMIT_TIMEOUT + unit.extra_time(), self.commit_until_answered(unit)).await;
+        let committed = timeout_at(until, self.commit_until_answered(unit)).await;
         committed.unwrap_or_else(|_| {
             let error = StoreError::unavailable("the handler ran, but storing its outcome timed out");
             Err(CommitError::Unavailable(error))

@@ -105,6 +105,7 @@ impl SentCommand<'_> {
                 Err(failed) => {
                     Box::pin(cx.review_steps(&failed)).await;
                     claim.release().await;
+                    let failed = failed.after_attempts(cx.attempt() - attempts_before);
                     if failed.is_conflict() { Err(CommitError::Conflict) } else { Ok(Err(failed)) }
                 }
             }

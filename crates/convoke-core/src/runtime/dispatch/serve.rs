@@ -103,6 +103,7 @@ impl EndpointServer {
             match self.run(body.clone(), cx.clone()).await {
                 Err(failed) if failed.is_conflict() && conflicts.allow_rerun() => {}
                 Err(failed) if conflicts.runs() > 1 => return Err(failed.after_a_run()),
+                Err(failed) => return Err(failed.after_attempts(cx.attempt())),
                 delivered => return answered(delivered, false),
             }
         }

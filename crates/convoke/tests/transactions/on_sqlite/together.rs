@@ -1,7 +1,11 @@
 //! Handlers that wait for the writer share a transaction, and none suffers from another.
 use std::sync::{Arc, Mutex};
 
-use convoke::{Command, State, sql::sqlx::AssertSqlSafe};
+use convoke::{
+    Command, State,
+    sql::{Config, sqlx::AssertSqlSafe},
+};
+use futures_util::FutureExt as _;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
@@ -22,8 +26,15 @@ enum Then {
     Reject,
     Panic,
     Hang,
-    Dawdle,
+    Dawdle(Duration),
     RollBack,
+    /// Runs this if it has seen rows that were not committed. Its rejection or reply then rests on them.
+    IfShared(Box<Then>),
+    LoseAndReject,
+    LoseAndReturn,
+    /// Runs a statement, and ignores its error.
+    Try(String),
+    CancelNestedBegin,
     Run(String),
 }
 
@@ -31,7 +42,7 @@ enum Then {
 #[derive(Clone, Default)]
 struct Attempts(Arc<Mutex<Vec<(i64, bool)>>>);
 
-#[handler(timeout = "3s")]
+#[handler(timeout = "20s")]
 async fn act(
     Act(number, then): Act,
     cx: &Context,
@@ -44,13 +55,22 @@ async fn act(
     attempts.0.lock().unwrap().push((number, shares));
     sqlx::query("INSERT INTO orders VALUES ($1)").bind(number).execute(&mut *tx).await?;
     cx.publish(Placed { number });
+    let then = match then {
+        Then::IfShared(then) if shares => *then,
+        then => then,
+    };
+    if matches!(then, Then::LoseAndReject | Then::LoseAndReturn) {
+        raw_sql("ROLLBACK").execute(&mut *tx).await?;
+    }
     match then {
-        Then::Return => {}
-        Then::Reject => Err(Rejection::new("no", "not today"))?,
+        Then::Return | Then::IfShared(_) => {}
+        Then::Reject | Then::LoseAndReject => Err(Rejection::new("no", "not today"))?,
         Then::Panic => panic!("as the test has asked"),
         Then::Hang => std::future::pending().await,
-        Then::Dawdle => tokio::time::sleep(Duration::from_millis(150)).await,
-        Then::RollBack => tx.rollback().await.or_fault()?,
+        Then::Dawdle(time) => tokio::time::sleep(time).await,
+        Then::RollBack | Then::LoseAndReturn => tx.rollback().await.or_fault()?,
+        Then::CancelNestedBegin => drop(sqlx::Connection::begin(&mut *tx).now_or_never()),
+        Then::Try(sql) => _ = raw_sql(AssertSqlSafe(sql)).execute(&mut *tx).await,
         Then::Run(sql) => _ = raw_sql(AssertSqlSafe(sql)).execute(&mut *tx).await?,
     }
     Ok(())
@@ -66,13 +86,19 @@ struct Service {
 impl Service {
     /// Starts a node whose handler has had its first transaction, and has written the order 0.
     async fn start(schema: &'static str) -> Self {
+        Self::start_with(schema, Config::default().share_commits(true)).await
+    }
+
+    async fn start_with(schema: &'static str, config: Config) -> Self {
         let (directory, attempts) = (tempfile::tempdir().unwrap(), Attempts::default());
         let options = SqliteConnectOptions::new().filename(directory.path().join("test.db"));
         let pool = SqlitePool::connect_with(options.create_if_missing(true)).await.unwrap();
         raw_sql(AssertSqlSafe(format!("{TABLES}; {PARENTS}; {schema}"))).execute(&pool).await.unwrap();
         Stores::migrate(&pool).await.unwrap();
-        let stores = Stores::connect(&pool).await.unwrap();
-        let app = App::new("together").function(act).state(pool.clone()).state(attempts.clone());
+        let stores = Stores::connect_with(&pool, config).await.unwrap();
+        let mut app = App::new("together").function(act).state(pool.clone()).state(attempts.clone());
+        // A slow handler would otherwise lose its lease, which it cannot renew while it has the writer.
+        app.config_mut().lease = Duration::from_secs(30);
         let node = app.stores(stores.clone()).state(stores).start().await.unwrap();
         let service = Self { node, pool, attempts, _directory: directory };
         assert_eq!(service.send(0, &[Then::Return]).await, [Ok(true)]);
@@ -117,6 +143,32 @@ async fn behind_an_order(thens: &[Then]) -> (Service, Vec<Result<bool, String>>)
 }
 
 #[tokio::test]
+async fn by_default_a_handler_reads_all_earlier_writes_through_the_pool_too() {
+    let service = Service::start_with("", Config::default()).await;
+    assert_eq!(service.send(1, &vec![Then::Return; 20]).await, vec![Ok(true); 20]);
+    assert!((1..=20).all(|number| !service.shared(number)));
+}
+
+#[tokio::test]
+async fn no_outcome_is_stored_after_sqlite_has_rolled_back_a_lone_handler() {
+    let service = Service::start_with("", Config::default()).await;
+    let send = async || {
+        let act = Act(1, Then::Try("INSERT OR ROLLBACK INTO orders VALUES (0)".into()));
+        service.node.mediator().send(act).idempotency_key("rolled-back").await
+    };
+    let results = [send().await, send().await];
+    assert!(results.iter().all(Result::is_err), "{results:?}");
+    assert_eq!((service.orders().await, service.runs(1)), (vec![0], 2));
+}
+
+#[tokio::test]
+async fn no_success_is_reported_for_rows_that_a_cancelled_nested_begin_has_undone() {
+    let service = Service::start_with("", Config::default()).await;
+    let results = service.send(1, &vec![Then::CancelNestedBegin; 40]).await;
+    assert!(!results.contains(&Ok(false)), "{results:?}");
+}
+
+#[tokio::test]
 async fn handlers_commit_together_and_are_answered_after_the_commit() {
     let (service, results) = behind_an_order(&vec![Then::Return; 20]).await;
     assert_eq!(results, vec![Ok(true); 20]);
@@ -157,10 +209,30 @@ async fn a_handler_that_is_cancelled_in_a_shared_transaction_undoes_only_itself(
 
 #[tokio::test]
 async fn a_handler_that_was_slow_keeps_no_finished_handler_waiting_again() {
-    let (service, results) = behind_an_order(&[Then::Dawdle]).await;
+    const SLOW: Then = Then::Dawdle(Duration::from_millis(150));
+    let (service, results) = behind_an_order(&[SLOW]).await;
     assert_eq!(results, [Ok(true)]);
-    assert_eq!(service.send(3, &[Then::Return, Then::Dawdle]).await, [Ok(true), Ok(true)]);
+    assert_eq!(service.send(3, &[Then::Return, SLOW]).await, [Ok(true), Ok(true)]);
     assert!(!service.shared(4));
+}
+
+#[tokio::test]
+async fn a_finished_handler_is_answered_for_as_long_as_its_caller_waits() {
+    let longer_than_other_stores_may_take = Duration::from_millis(5_500);
+    let (service, results) = behind_an_order(&[Then::Dawdle(longer_than_other_stores_may_take)]).await;
+    assert_eq!((results, service.runs(1)), (vec![Ok(true)], 1));
+}
+
+#[tokio::test]
+async fn a_rejection_that_rests_on_rows_that_were_lost_is_not_stored() {
+    let (service, results) = behind_an_order(&[Then::IfShared(Then::LoseAndReject.into())]).await;
+    assert_eq!((results, service.runs(2)), (vec![Ok(true)], 2));
+}
+
+#[tokio::test]
+async fn a_reply_that_rests_on_rows_that_were_lost_is_not_stored() {
+    let (service, results) = behind_an_order(&[Then::IfShared(Then::LoseAndReturn.into())]).await;
+    assert_eq!((results, service.runs(2)), (vec![Ok(true)], 2));
 }
 
 #[tokio::test]
