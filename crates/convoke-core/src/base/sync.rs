@@ -27,6 +27,7 @@ impl<T> Mutex<T> {
 /// Moves the task behind those that are ready now.
 ///
 /// Unlike `tokio::task::yield_now`, it does not wait until the thread runs out of work and has polled for I/O.
+#[doc(hidden)]
 pub async fn requeue() {
     let mut has_yielded = false;
     std::future::poll_fn(|task| {

@@ -1,12 +1,10 @@
 //! What every kind of step does: look for a stored result, run, and store the new result.
 use std::{
-    future::{pending, poll_fn},
-    mem,
+    future::pending,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    task::Poll,
 };
 
 use bytes::Bytes;
@@ -27,7 +25,7 @@ use crate::{
         format::NewerFormat,
         store::{StoreError, StoreErrorKind, VersionedRecord},
     },
-    base::sync::Mutex,
+    base::sync::{Mutex, requeue},
     message::{MessageKind, error::joined, outcome::Fault},
     runtime::context::Context,
 };
@@ -398,15 +396,7 @@ impl Context {
 /// Every step starts with this. Otherwise a step that is ready immediately could end before its siblings have begun, and the
 /// trail would show them one after the other, or not at all.
 pub(super) async fn yield_to_siblings() {
-    let mut has_yielded = false;
-    poll_fn(|task| {
-        if mem::replace(&mut has_yielded, true) {
-            return Poll::Ready(());
-        }
-        task.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
+    requeue().await;
 }
 
 fn taken_over() -> Fault {
