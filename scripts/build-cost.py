@@ -68,9 +68,11 @@ def debug(commit: str | None, folder: Path) -> float:
 
 def static() -> int:
     build = "cargo build --locked --profile small --target host-tuple -p hello --bin hello"
-    if build not in (ROOT / "docker/hello/Dockerfile").read_text():
+    dockerfile = (ROOT / "docker/hello/Dockerfile").read_text()
+    if build not in dockerfile:
         raise SystemExit("docker/hello/Dockerfile has a different build command than this script")
-    flags = environment(RUSTFLAGS="-C target-feature=+crt-static")
+    (rustflags,) = re.findall(r'^ENV RUSTFLAGS="(.*)"', dockerfile, re.MULTILINE)
+    flags = environment(RUSTFLAGS=rustflags)
     command = [*build.split(), "--quiet", "--message-format", "json-render-diagnostics"]
     messages = subprocess.run(command, cwd=ROOT, env=flags, stdout=subprocess.PIPE, check=True).stdout
     (program,) = filter(None, (json.loads(line).get("executable") for line in messages.splitlines()))

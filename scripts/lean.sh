@@ -7,7 +7,7 @@ cd "$(dirname "$0")/.."
 die() { printf 'lean: %s\n' "$*" >&2; exit 1; }
 
 crates=$(cargo tree --locked -p hello --edges normal --prefix none --format '{p} {f}')
-! grep -E '^(redis|opentelemetry-otlp|reqwest) |^convoke-axum .*dashboard' <<<"$crates" || die "hello compiles the crates above"
+! grep -E '^(redis|opentelemetry-otlp|reqwest|serde-saphyr) |^convoke-axum .*dashboard' <<<"$crates" || die "hello compiles the crates above"
 
 if [ $# = 0 ]; then cargo build --quiet --locked -p hello --bin hello; fi
 program=${1:-${CARGO_TARGET_DIR:-target}/debug/hello}
@@ -27,6 +27,10 @@ needs redis Redis__Connection=127.0.0.1:1
 needs redis CONVOKE_REDIS__URL=redis://127.0.0.1:1
 needs redis CONVOKE_REDIS_CA="$folder/ca.pem"
 needs redis CONVOKE_CONFIG="$folder/redis.toml"
+printf 'node: first\n' >"$folder/settings.yaml"
+printf '{"node": "first"}\n' >"$folder/settings.json"
+needs yaml CONVOKE_CONFIG="$folder/settings.yaml"
+needs yaml CONVOKE_CONFIG="$folder/settings.json"
 needs dashboard CONVOKE_DASHBOARD_TOKEN=0123456789abcdef0123456789abcdef
 needs otlp OTEL_EXPORTER_OTLP_ENDPOINT=http://127.0.0.1:1
 needs otlp OTEL_EXPORTER_OTLP_TRACES_ENDPOINT=http://127.0.0.1:1
@@ -45,4 +49,4 @@ get() { curl --silent --fail --max-time 20 "$@"; }
 [[ $(get "$url/metrics") == *convoke_* ]] || die "hello has no metrics"
 kill -TERM "$node"
 wait "$node" || die "hello did not shut down gracefully"
-echo "lean: hello runs without Redis, the dashboard and the OTLP exporter, and names the feature of each"
+echo "lean: hello runs without Redis, the dashboard, the OTLP exporter and YAML, and names the feature of each"

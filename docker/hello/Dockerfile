@@ -4,8 +4,8 @@
 FROM rust:1-slim-bookworm AS build
 WORKDIR /source
 COPY . .
-# With `--target`, this flag does not apply to procedural macros, which cannot be linked statically.
-ENV RUSTFLAGS="-C target-feature=+crt-static"
+# With `--target`, these flags do not apply to procedural macros, which cannot be linked statically.
+ENV RUSTFLAGS="-C target-feature=+crt-static -C link-arg=-Wl,-z,pack-relative-relocs"
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/source/target \
     cargo build --locked --profile small --target host-tuple -p hello --bin hello && cp target/*/small/hello /hello
@@ -13,6 +13,8 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
 FROM scratch
 # TLS connections to hosted services need the CA certificates.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+# Without this file, a name in /etc/hosts resolves only to its first address.
+COPY --from=build /etc/host.conf /etc/
 COPY --from=build /hello /hello
 USER 10001
 # Listens on all addresses. A platform's own PORT replaces this one.

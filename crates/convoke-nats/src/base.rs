@@ -4,4 +4,5 @@ pub(crate) mod error;
 pub(crate) mod inline;
 pub(crate) mod size;
 pub(crate) mod subjects;
+pub(crate) mod task;
 pub(crate) mod work_in_flight;

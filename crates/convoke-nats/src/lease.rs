@@ -34,7 +34,7 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::base::subjects::NodeSubjects;
+use crate::{base::subjects::NodeSubjects, base::task::spawn_owned};
 use election::LeaseElection;
 use standing::LeaseStanding;
 
@@ -110,7 +110,7 @@ impl Coordinator for Lease {
         let names = NodeSubjects::new(node).map_err(TransportError::from)?;
         let (server, standing) = (transport.server.clone(), Arc::clone(&self.standing));
         let election = LeaseElection::new(server, names, self.ttl, self.http.clone(), standing);
-        *self.task.lock() = Some(AbortOnDropHandle::new(tokio::spawn(election.run())));
+        *self.task.lock() = Some(spawn_owned(election.run()));
         Ok(())
     }
 

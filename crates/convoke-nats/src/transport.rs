@@ -45,6 +45,7 @@ use crate::{
         config::Config,
         error::Error,
         subjects::{NodeSubjects, StreamSource},
+        task::spawn_owned,
     },
     connection::{health::ServerStanding, incidents::Counters, stall::StallDetector},
     dead_letters::{DeadLetterWatch, DeadLetters, parking::ServiceParking},
@@ -226,13 +227,11 @@ impl Transport {
         self.server.health.hold_writes(true);
         let mut standing = self.server.health.watch();
         self.answer_discovery(names).await?; // first, so that a missing permission ends the start
-        self.tasks().supervisor = Some(AbortOnDropHandle::new(tokio::spawn(supervisor.run())));
-        self.tasks().stall_task = Some(AbortOnDropHandle::new(tokio::spawn(
-            Arc::clone(&self.stall_detector).run(Arc::clone(&self.server.link)),
-        )));
+        self.tasks().supervisor = Some(spawn_owned(supervisor.run()));
+        self.tasks().stall_task =
+            Some(spawn_owned(Arc::clone(&self.stall_detector).run(Arc::clone(&self.server.link))));
         self.tasks().metrics = crate::admin::metrics::register_metrics(&self.server, names);
-        self.tasks().dead_letters =
-            Some(AbortOnDropHandle::new(tokio::spawn(DeadLetterWatch::new(&self.server, names).run())));
+        self.tasks().dead_letters = Some(spawn_owned(DeadLetterWatch::new(&self.server, names).run()));
         self.watch_max_deliver(names)?;
         let settled =
             |standing: &ServerStanding| matches!(standing, ServerStanding::Ready | ServerStanding::Failed(_));

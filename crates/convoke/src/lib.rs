@@ -93,7 +93,8 @@
 //! | Feature | Adds |
 //! |---|---|
 //! | `run` | `run` and `Settings`: a complete service in one call. Implies `dashboard`, `nats`, `redis`, `telemetry` and `figment`. |
-//! | `run-lean` | The same without Redis, the dashboard and the OTLP exporter. Add `redis`, `dashboard` or `otlp` to get one. |
+//! | `run-lean` | The same without Redis, the dashboard, the OTLP exporter and YAML. Add `redis`, `dashboard`, `otlp` or `yaml` to get one. |
+//! | `yaml` | Settings files in YAML and JSON, for `run-lean`. `run`, `figment`, `clap` and `cluster` include them. |
 //! | `otlp` | The export of traces and metrics to a collector, for `run-lean`. `run` and `telemetry` imply it. |
 //! | `nats` | The `nats` module: the NATS transport, stores and leader lease |
 //! | `redis` | The `redis` module: Redis stores with an outbox |

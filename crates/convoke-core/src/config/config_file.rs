@@ -26,12 +26,20 @@ mod file;
 mod mismatch;
 mod reader;
 mod secret;
-#[cfg(test)]
+#[cfg(all(test, feature = "yaml"))]
 mod tests;
 mod tree;
 mod typed;
 mod variables;
+#[cfg(feature = "yaml")]
 mod yaml;
+#[cfg(not(feature = "yaml"))]
+mod yaml {
+    pub(super) fn parse(_: &str) -> Result<super::tree::Node, String> {
+        Err("this program reads only TOML; for YAML and JSON, build it with Convoke's feature `yaml`"
+            .to_owned())
+    }
+}
 
 pub use file::read_text;
 pub use reader::Reader;

@@ -150,18 +150,34 @@ impl Codec {
     where
         T: Deserialize<'de>,
     {
+        match self {
+            Self::MessagePack => Self::decode_record(payload, limits),
+            Self::Json => {
+                self.check(payload, limits)?;
+                serde_json::from_slice(payload).map_err(CodecError::from_json)
+            }
+        }
+    }
+
+    /// Decodes MessagePack exactly as it was written. Use it for Convoke's own records, because [`decode`](Self::decode)
+    /// compiles four decoders for each type.
+    #[inline]
+    pub(crate) fn decode_record<'de, T>(payload: &'de [u8], limits: &Limits) -> Result<T, CodecError>
+    where
+        T: Deserialize<'de>,
+    {
+        Self::MessagePack.check(payload, limits)?;
+        rmp_serde::from_slice(payload).map_err(CodecError::from_msgpack)
+    }
+
+    #[inline]
+    fn check(self, payload: &[u8], limits: &Limits) -> Result<(), CodecError> {
         if payload.len() > limits.payload_bytes_max {
             return Err(CodecError::too_large(payload.len(), limits.payload_bytes_max));
         }
         match self {
-            Self::MessagePack => {
-                msgpack::check(payload, limits)?;
-                rmp_serde::from_slice(payload).map_err(CodecError::from_msgpack)
-            }
-            Self::Json => {
-                json::check(payload, limits)?;
-                serde_json::from_slice(payload).map_err(CodecError::from_json)
-            }
+            Self::MessagePack => msgpack::check(payload, limits),
+            Self::Json => json::check(payload, limits),
         }
     }
 }

@@ -13,7 +13,10 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     admin::backlog::unacknowledged,
-    base::subjects::{NodeSubjects, StreamSource},
+    base::{
+        subjects::{NodeSubjects, StreamSource},
+        task::spawn_owned,
+    },
     jetstream::api::ApiError,
     server::ServerAccess,
 };
@@ -49,7 +52,7 @@ pub(crate) fn register_metrics(server: &ServerAccess, names: &NodeSubjects) -> O
         &node,
     );
     gauge(&meter, "convoke.dead_letters", "stored dead letters", &dead, "message", &node);
-    Some(AbortOnDropHandle::new(tokio::spawn(ask(server.clone(), names.clone(), waiting, dead))))
+    Some(spawn_owned(ask(server.clone(), names.clone(), waiting, dead)))
 }
 
 fn incidents(meter: &Meter, server: &ServerAccess, node: &KeyValue) {

@@ -19,6 +19,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{ServerConnection, request::RequestInbox};
+use crate::base::task::spawn_owned;
 
 /// The longest delay before a move. It is random, so that the nodes of one server do not leave their groups together.
 const STAGGER_MAX: Duration = Duration::from_secs(1);
@@ -113,7 +114,7 @@ impl ServerMove {
 /// Leaves each server that enters lame duck mode, until the handle is dropped.
 pub(crate) fn follow(link: &Arc<ServerConnection>, inbox: &Arc<RequestInbox>) -> AbortOnDropHandle<()> {
     let (link, inbox) = (Arc::clone(link), Arc::clone(inbox));
-    AbortOnDropHandle::new(tokio::spawn(async move {
+    spawn_owned(async move {
         let mut state = link.watch();
         while let Ok(breaks) = state.wait_for(|state| state.lame_duck).await.map(|state| state.breaks) {
             if has_alternative(&link).await {
@@ -125,7 +126,7 @@ pub(crate) fn follow(link: &Arc<ServerConnection>, inbox: &Arc<RequestInbox>) ->
             }
             drop(state.wait_for(|state| state.breaks != breaks).await); // `link` holds the sender
         }
-    }))
+    })
 }
 
 /// A cluster behind a load balancer has one address, and still has other servers.

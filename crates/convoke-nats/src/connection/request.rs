@@ -20,7 +20,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
-    base::error::Error,
+    base::{error::Error, task::spawn_owned},
     connection::ServerConnection,
     wire::{
         reply_batch,
@@ -48,9 +48,9 @@ impl RequestInbox {
         let subscriber = link.client().subscribe(format!("{prefix}*")).await.map_err(Error::unavailable)?;
         let calls = Arc::new(PendingCalls::default());
         let tasks = [
-            AbortOnDropHandle::new(tokio::spawn(route_replies(subscriber, prefix.len(), Arc::clone(&calls)))),
-            AbortOnDropHandle::new(tokio::spawn(fail_on_breaks(Arc::clone(&link), Arc::clone(&calls)))),
-            AbortOnDropHandle::new(tokio::spawn(batch::write(Arc::clone(&link), Arc::clone(&calls)))),
+            spawn_owned(route_replies(subscriber, prefix.len(), Arc::clone(&calls))),
+            spawn_owned(fail_on_breaks(Arc::clone(&link), Arc::clone(&calls))),
+            spawn_owned(batch::write(Arc::clone(&link), Arc::clone(&calls))),
         ];
         Ok(Self { link, prefix, calls, _tasks: tasks })
     }

@@ -30,6 +30,7 @@ use crate::{
     base::{
         error::Error,
         subjects::{StreamSource, is_word},
+        task::spawn_owned,
     },
     connection::fire::post,
     consumer::EventConsumer,
@@ -212,7 +213,7 @@ impl JobSupervisor {
             let window = self.pool.window(spec.in_flight_max);
             let reader =
                 EventConsumer { spec, source: queue.source, name: queue.consumer(), ..self.template.clone() };
-            AbortOnDropHandle::new(tokio::spawn(reader.read_jobs(queue.clone(), window)))
+            spawn_owned(reader.read_jobs(queue.clone(), window))
         });
     }
 

@@ -22,7 +22,7 @@ use super::{
     membership::{BEAT, GroupMembership, MemberPart},
 };
 use crate::{
-    base::subjects::NodeSubjects,
+    base::{subjects::NodeSubjects, task::spawn_owned},
     connection::{ServerConnection, fire::post},
 };
 
@@ -58,7 +58,7 @@ impl GroupMembers {
 
     /// Says and hears for as long as the task is kept.
     pub(crate) fn listen(self: &Arc<Self>, link: Arc<ServerConnection>) -> AbortOnDropHandle<()> {
-        AbortOnDropHandle::new(tokio::spawn(Arc::clone(self).run(link)))
+        spawn_owned(Arc::clone(self).run(link))
     }
 
     async fn run(self: Arc<Self>, link: Arc<ServerConnection>) {

@@ -28,7 +28,7 @@ use super::{
     membership::MemberPart,
 };
 use crate::{
-    base::{error::Error, subjects::ConsumerPartitions},
+    base::{error::Error, subjects::ConsumerPartitions, task::spawn_owned},
     consumer::{ConsumerCursor, EventConsumer, GroupSelection, ReadingEnd},
     stores::NodeRecords,
 };
@@ -447,10 +447,10 @@ impl PartitionRebalancer {
         };
         let (label, ended) = (self.label(range), self.ended.0.clone());
         let mut cursor = self.ranges[range].cursor.take().unwrap_or_default();
-        let task = AbortOnDropHandle::new(tokio::spawn(async move {
+        let task = spawn_owned(async move {
             let end = reader.read_range(&label, generation, &selection, &mut cursor).await;
             drop(ended.send(ReadingReport { range, generation, cursor, ended: end }).await); // fails when the node is gone
-        }));
+        });
         self.ranges[range].state = RangeReaderState::Runs { generation, over, _task: task };
     }
 }

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::record::{StoredClaim, StoredClaimState};
-use crate::connection::ServerConnection;
+use crate::{base::task::spawn_owned, connection::ServerConnection};
 
 /// So many records are listened to. Whoever comes later finds out by looking.
 const SUBSCRIPTIONS_MAX: usize = 1024;
@@ -60,11 +60,7 @@ impl ClaimWaiters {
             Entry::Vacant(_) if full => return None,
             Entry::Vacant(entry) => {
                 let heard = watch::Sender::new(HeardClaim::default());
-                let task = AbortOnDropHandle::new(tokio::spawn(listen(
-                    Arc::clone(&self.link),
-                    subject.clone(),
-                    heard.clone(),
-                )));
+                let task = spawn_owned(listen(Arc::clone(&self.link), subject.clone(), heard.clone()));
                 entry.insert(ClaimListener { heard, waiting: 0, _task: task })
             }
         };

@@ -9,13 +9,13 @@ use tokio::{
     sync::oneshot,
     time::{Instant, timeout_at},
 };
-use tokio_util::task::AbortOnDropHandle;
 
 use super::{START_WAIT, Transport, no_name};
 use crate::{
     base::{
         error::Error,
         subjects::{ConsumerPartitions, NodeSubjects, StreamSource},
+        task::spawn_owned,
     },
     connection::denied::DeniedSubject,
     consumer::EventConsumer,
@@ -46,7 +46,7 @@ impl Transport {
     pub(super) async fn answer_discovery(&self, names: &NodeSubjects) -> Result<(), TransportError> {
         let inspector = Arc::clone(&self.inspector);
         let responder = DiscoveryResponder::subscribe(&self.server, names, inspector).await?;
-        self.tasks().loops.push(AbortOnDropHandle::new(tokio::spawn(responder.run())));
+        self.tasks().loops.push(spawn_owned(responder.run()));
         Ok(())
     }
 
@@ -83,7 +83,7 @@ impl Transport {
             .await
             .map_err(|_| busy())?
             .map_err(|error| TransportError::new(TransportErrorKind::Refused, error))?;
-        self.tasks().loops.push(AbortOnDropHandle::new(tokio::spawn(member.run(subscriber))));
+        self.tasks().loops.push(spawn_owned(member.run(subscriber)));
         if self.server.link.is_connected() {
             // when it fails the link just broke: the group is joined again when it is back
             drop(self.server.requests.barrier(deadline).await);
@@ -189,7 +189,7 @@ impl Transport {
         F: Future<Output = ()> + Send + 'static,
     {
         let (attached, first) = oneshot::channel();
-        self.tasks().loops.push(AbortOnDropHandle::new(tokio::spawn(run(attached))));
+        self.tasks().loops.push(spawn_owned(run(attached)));
         first
     }
 

@@ -23,7 +23,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
-    base::{error::Error, subjects::NodeSubjects},
+    base::{error::Error, subjects::NodeSubjects, task::spawn_owned},
     connection::{ServerConnection, fire::post, request::RequestInbox},
     stores::{NodeRecord, NodeRecords},
     wire,
@@ -147,7 +147,7 @@ impl NodePresence {
     async fn answer(&self) -> Result<AbortOnDropHandle<()>, Error> {
         let mut pings = self.subscribe(self.names.ping()).await?;
         let (link, instance) = (Arc::clone(&self.link), Bytes::from(self.instance.clone()));
-        Ok(AbortOnDropHandle::new(tokio::spawn(async move {
+        Ok(spawn_owned(async move {
             while let Some(ping) = pings.next().await {
                 if let Some(reply) =
                     ping.reply.as_ref().filter(|reply| wire::is_inbox(reply) && ping.payload != instance)
@@ -155,7 +155,7 @@ impl NodePresence {
                     drop(post(link.client(), reply, None, instance.clone())); // a lost answer is a lost ping
                 }
             }
-        })))
+        }))
     }
 
     /// Listens for news of the record: whether ours is still the latest only the stream knows, so who hears of another
@@ -163,13 +163,13 @@ impl NodePresence {
     async fn listen(&self) -> Result<AbortOnDropHandle<()>, Error> {
         let mut records = self.subscribe(self.names.node_news()).await?;
         let (instance, challenged) = (self.instance.clone(), Arc::clone(&self.challenged));
-        Ok(AbortOnDropHandle::new(tokio::spawn(async move {
+        Ok(spawn_owned(async move {
             while let Some(record) = records.next().await {
                 if *record.payload != *instance.as_bytes() {
                     challenged.notify_one();
                 }
             }
-        })))
+        }))
     }
 
     async fn subscribe(&self, subject: String) -> Result<async_nats::Subscriber, Error> {

@@ -97,7 +97,7 @@ pub fn read_request(bytes: &[u8], limits: &Limits) -> Result<Incoming, DeliveryE
     let undecodable = |text: String| DeliveryError::Undecodable(format!("not a forwarded request: {text}"));
     let received = Instant::now();
     let read: FramedRequest =
-        Codec::MessagePack.decode(bytes, &around(limits)).map_err(|error| undecodable(error.to_string()))?;
+        Codec::decode_record(bytes, &around(limits)).map_err(|error| undecodable(error.to_string()))?;
     if read.version != VERSION {
         return Err(undecodable(format!(
             "its format version is {}, but this node supports {VERSION}",
@@ -138,7 +138,7 @@ pub fn answer(answered: Response) -> Bytes {
 pub fn read_answer(bytes: &[u8], limits: &Limits) -> Result<Response, TransportError> {
     let broken = |error: crate::BoxError| TransportError::new(TransportErrorKind::Disconnected, error);
     let read: FramedAnswer =
-        Codec::MessagePack.decode(bytes, &around(limits)).map_err(|error| broken(error.into()))?;
+        Codec::decode_record(bytes, &around(limits)).map_err(|error| broken(error.into()))?;
     if read.version != VERSION {
         return Err(broken(format!("the reply has unsupported version {}", read.version).into()));
     }

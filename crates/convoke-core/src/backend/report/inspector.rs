@@ -46,7 +46,7 @@ impl NodeInspector {
 
     /// Replies to an encoded query. Returns `None` if the node is gone or cannot decode the query.
     pub async fn answer_bytes(&self, question: &[u8]) -> Option<Bytes> {
-        let question = Codec::default().decode(question, &Limits::default()).ok()?;
+        let question = Codec::decode_record(question, &Limits::default()).ok()?;
         Codec::default().encode(&self.answer(question).await?).ok()
     }
 

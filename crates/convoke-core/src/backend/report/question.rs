@@ -54,7 +54,7 @@ impl NodeAnswer {
     /// # Errors
     /// Returns an error if the bytes are malformed.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
-        Codec::default().decode(bytes, &Limits::default())
+        Codec::decode_record(bytes, &Limits::default())
     }
 
     /// Merges the attempts from all replies, ordered by start time and without duplicates.

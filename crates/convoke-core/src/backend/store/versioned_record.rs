@@ -42,7 +42,7 @@ impl<T: RecordContent> VersionedRecord<T> {
         (self.value, self.version) = match self.store.load(&self.scope).await? {
             Some((bytes, version)) => {
                 T::FORMAT.check(&self.scope, Codec::MessagePack, &bytes)?;
-                let value = Codec::MessagePack.decode(&bytes, &Limits::default());
+                let value = Codec::decode_record(&bytes, &Limits::default());
                 (value.map_err(StoreError::refused)?, Some(version))
             }
             None => (T::default(), None),

@@ -65,7 +65,7 @@ impl<T: DeserializeOwned> Reader<T> {
     }
 
     /// Loads a TOML, YAML or JSON file with [`read_text`](super::read_text). The extension decides the format, or
-    /// else the first line.
+    /// else the first line. With the feature `run-lean`, YAML and JSON also need `yaml`.
     pub fn file(mut self, path: Option<impl AsRef<Path>>) -> Self {
         let Some(path) = path.as_ref().map(AsRef::as_ref) else { return self };
         self.source = format!(" {}", path.display());

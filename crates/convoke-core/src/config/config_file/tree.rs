@@ -25,6 +25,7 @@ pub(super) enum Literal {
     Text,
     Boolean(bool),
     Integer(i128),
+    #[cfg_attr(not(feature = "yaml"), expect(dead_code, reason = "only YAML keeps a float's spelling"))]
     Float(f64),
     /// A float whose spelling the parser has dropped: `1.10` and `1.1` are the same.
     RoundedFloat(f64),

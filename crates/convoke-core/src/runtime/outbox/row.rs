@@ -134,7 +134,7 @@ impl StagedRow {
     fn written(&self) -> Result<EncodedRow, String> {
         let limits = Limits::default().payload_bytes_max(Self::BYTES_MAX);
         let written: EncodedRow =
-            Codec::MessagePack.decode(&self.bytes, &limits).map_err(|error| error.to_string())?;
+            Codec::decode_record(&self.bytes, &limits).map_err(|error| error.to_string())?;
         RecordFormat::new("row", VERSION)
             .check_version(self.id, written.format)
             .map_err(|error| error.to_string())?;

@@ -117,7 +117,7 @@ impl Progress {
         }
         self.version = stored.map(|(_, version)| *version);
         let Some((bytes, _)) = stored else { return Adopted::Merged };
-        let Ok(record) = Codec::MessagePack.decode::<CheckpointRecord<'_>>(bytes, &Limits::default()) else {
+        let Ok(record) = Codec::decode_record::<CheckpointRecord<'_>>(bytes, &Limits::default()) else {
             return Adopted::Unreadable;
         };
         let is_older = (1..self.revision).contains(&record.revision);
