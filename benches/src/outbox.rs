@@ -148,3 +148,27 @@ impl Caller for Commands {
         Ok(self.0.send(Commit(number)).local().await?)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::try_join_all;
+
+    use super::*;
+
+    /// It calls Convoke's Lua scripts, whose arguments the compiler does not check.
+    #[tokio::test]
+    async fn the_program_by_hand_delivers_every_event() {
+        const EVENTS: u32 = 200;
+        let test = "the outbox by hand";
+        let Some(nats) = NatsServer::start_or_skip(test).await else { return };
+        let Some(redis) = RedisServer::start_or_skip(test).await else { return };
+        let latencies = Latencies::default();
+        let commands = by_hand::Commands::start(nats.url(), redis.url(), Arc::clone(&latencies));
+        let commands = commands.await.expect("it starts");
+        try_join_all((0..EVENTS).map(|number| commands.call(number, String::new())))
+            .await
+            .expect("they commit");
+        let all_came = async || latencies.lock().expect("no panic").len() == EVENTS as usize;
+        convoke_testing::eventually("all events arrive", all_came).await;
+    }
+}

@@ -118,10 +118,12 @@ impl Caller for Commands {
         let slot_keys = ["rows", "lease", "set-aside"].map(|name| format!("by-hand:{slot}:{name}"));
         let mut commit = self.commit.key(&record);
         commit.key(&slot_keys[..2]).arg(("claim", holder, "replied", number, RETENTION_MS, "", ""));
-        commit.arg((RELAY, LEASE_MS, ROWS_MAX, 1, &id, &event[..], 0));
-        let (_state, _version, _waiting, relay, fence, place): (String, u64, u64, String, u64, String) =
-            commit.invoke_async(&mut redis).await?;
-        if relay == "yours" {
+        let (slots, rows, writes) = (1, 1, 0);
+        commit.arg((RELAY, LEASE_MS, ROWS_MAX, slots, rows, &id, &event[..], writes));
+        let answer: Vec<Value> = commit.invoke_async(&mut redis).await?;
+        // Only the commit that has to relay the slot is told the row's place.
+        if let [_state, _version, _waiting, _relay, fence, place] = &answer[..] {
+            let (fence, place) = (from_redis_value_ref(fence)?, from_redis_value_ref(place)?);
             tokio::spawn(self.clone().relay(slot_keys, fence, OutboxRow { place, id, event }));
         }
         Ok(number)
