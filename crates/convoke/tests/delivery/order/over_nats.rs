@@ -86,7 +86,9 @@ async fn run(server: &NatsServer, namespace: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn over_nats_they_are_in_order_also_when_a_node_is_killed_and_a_link_is_cut() {
-    let Some(server) = NatsServer::start_or_skip("order").await else { return };
+    // Each round's namespace reserves storage that it never uses. By default, the free disk space limits reservations.
+    let server = NatsServer::builder().config_text("jetstream { max_file_store: 1TB }");
+    let Some(server) = server.start_or_skip("order").await else { return };
     for number in 0..runs() {
         run(&server, &format!("order{number}")).await;
     }
