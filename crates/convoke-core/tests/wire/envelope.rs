@@ -103,7 +103,11 @@ proptest! {
     #[test]
     fn noise_is_no_envelope_or_a_sound_one(text in noise()) {
         match Envelope::from_text(&text) {
-            Err(error) => prop_assert!(error.to_string().starts_with("malformed envelope: "), "{}", error),
+            Err(error) => {
+                // Noise that starts with a higher version and an ID looks like a newer release's envelope.
+                let starts = ["malformed envelope: ", "a newer release of Convoke wrote the envelope"];
+                prop_assert!(starts.iter().any(|start| error.to_string().starts_with(start)), "{}", error);
+            }
             Ok(envelope) => {
                 prop_assert!(text.len() <= Envelope::TEXT_BYTES_MAX);
                 let key = envelope.idempotency_key.as_deref();
