@@ -1,0 +1,22 @@
+// docs/guides/backlogs-and-limits.md:69 of f55da368
+use convoke::{Command, Context, Outcome, handler};
+
+#[derive(Clone, serde::Serialize, serde::Deserialize, Command)]
+#[command(name = "accounts.deposit.v1", key = account, idempotent)]
+struct Deposit { account: u64, cents: u64 }
+
+#[derive(Clone, serde::Serialize, serde::Deserialize, Command)]
+#[command(name = "accounts.withdraw.v1", key = account, idempotent)]
+struct Withdraw { account: u64, cents: u64 }
+
+#[handler(exclusive = "account")]
+async fn deposit(cmd: Deposit, cx: &Context) -> Outcome<Deposit> {
+    println!("+{} on {} with token {:?}", cmd.cents, cmd.account, cx.key_fence());
+    Ok(())
+}
+
+#[handler(exclusive = "account")]
+async fn withdraw(cmd: Withdraw, cx: &Context) -> Outcome<Withdraw> {
+    println!("-{} on {} with token {:?}", cmd.cents, cmd.account, cx.key_fence());
+    Ok(())
+}

@@ -1,0 +1,35 @@
+// The handlers of crates/convoke/examples/workflow_patterns/reminders.rs of f55da368
+//! Sends a reminder after each period without a payment.
+use std::{io, time::Duration};
+
+use convoke::{App, BoxError, Command, Context, Event, Outcome, handler};
+use serde::{Deserialize, Serialize};
+
+const PERIOD: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Serialize, Deserialize, Command)]
+#[command(name = "billing.collect.v1", reply = String)]
+struct Collect(u32);
+
+#[derive(Clone, Serialize, Deserialize, Event)]
+#[event(name = "billing.paid.v1", key = invoice)]
+struct Paid {
+    invoice: u32,
+}
+
+#[handler]
+async fn collect(Collect(invoice): Collect, cx: &Context) -> Outcome<Collect> {
+    for sent in 0..3 {
+        if cx.wait::<Paid>(invoice, PERIOD).await?.is_some() {
+            return Ok(format!("paid after {sent} reminder(s)"));
+        }
+        cx.once(&format!("reminder {sent}"), async |id| send_reminder(invoice, id)).await?;
+    }
+    Ok("unpaid".into())
+}
+
+/// Stands in for a mail API that uses `id` as an idempotency key.
+fn send_reminder(invoice: u32, id: uuid::Uuid) -> io::Result<()> {
+    println!("mail {id}: please pay invoice {invoice}");
+    Ok(())
+}
