@@ -31,7 +31,9 @@ TOOLS = HERE.parent / "target" / "tools"
 NODES = (1, 2, 3)
 # A Raft log stores the addresses of its members, so these data sets need the ports that they were made with.
 RAFT_SETS = ("orders-cluster", "three-nodes", "mini-cloud", "file-store")
-RAFT_SET_PORTS = {f"{kind}{n}": base + n for kind, base in (("http", 25110), ("raft", 25130)) for n in NODES}
+RAFT_PORTS = range(25_100, 26_100)
+RAFT_PORTS_PER_SET = 40
+CONCURRENT_CHECKS = 8  # they mostly wait
 TIMEOUT = 90  # seconds, enough for a busy machine
 KEEPER_CONFIG = """
 config = { retention = "7300d" }
@@ -43,7 +45,7 @@ dead = { max_age = "7300d" }
 """
 
 # Below the range that outgoing connections use. Each port is handed out once, because data sets are opened concurrently.
-unused_ports = [port for port in random.sample(range(10_000, 32_000), 1000) if port not in RAFT_SET_PORTS.values()]
+unused_ports = [port for port in random.sample(range(10_000, 32_000), 1000) if port not in RAFT_PORTS]
 
 
 class Broken(Exception):
@@ -90,6 +92,11 @@ def free_port() -> int:
     return port
 
 
+def first_port(data_set: Path) -> int | None:
+    """Where the fixed ports of a Raft data set begin. The sets that record none share the first ones."""
+    return int(json.loads(data_set.read_text()).get("first_port", RAFT_PORTS.start)) if data_set.stem in RAFT_SETS else None
+
+
 def call(port: int, method: str, path: str, body: Body = None, headers: Headers = None) -> Response:
     """Sends an HTTP request, and follows redirects to the leader."""
     headers = dict(headers or {})
@@ -131,13 +138,13 @@ def redis(port: int, *words: object) -> Any:
 class Lab:
     """A temporary folder and the processes that run in it. The subfolder `data` is the data set."""
 
-    def __init__(self, data_set: str) -> None:
+    def __init__(self) -> None:
         self.root = Path(tempfile.mkdtemp(prefix="convoke-compat-"))
         self.root.chmod(0o755)
         self.data = self.root / "data"
         self.data.mkdir()
         self.running: dict[str, subprocess.Popen[bytes]] = {}
-        self.ports = dict(RAFT_SET_PORTS) if data_set in RAFT_SETS else {}
+        self.ports: dict[str, int] = {}
         self.nats_url = f"nats://{self.address('nats')}"
         self.redis_url = f"redis://{self.address('redis')}"
         self.postgres_url = f"postgres://compat@{self.address('postgres')}/postgres"
@@ -162,6 +169,12 @@ class Lab:
             archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.4 and later
             archive.extractall(self.root)
         self.namespace = json.loads(data_set.read_text()).get("namespace", self.namespace)
+        if first := first_port(data_set):
+            self.fix_ports(first)
+
+    def fix_ports(self, first: int) -> None:
+        """Gives the nodes of a Raft cluster the ports that follow `first`."""
+        self.ports |= {f"{kind}{n}": first + offset + n for kind, offset in (("http", 10), ("raft", 30)) for n in NODES}
 
     def port(self, name: str) -> int:
         """The port of a listener. A new listener gets a free port."""
@@ -260,6 +273,8 @@ class Lab:
         return ran.stdout
 
     def servers(self, store: str) -> None:
+        if store == "sqlite":
+            return
         self.nats()
         if store in ("redis", "postgres"):
             {"redis": self.redis, "postgres": self.postgres}[store]()
@@ -275,15 +290,44 @@ class Lab:
         return json.loads(self.output(program("convoke"), *arguments, NATS_URL=self.nats_url, CONVOKE_CONFIG="keeper.toml"))
 
     def keeper(self, n: int, store: str, **variables: str) -> None:
-        (self.root / "keeper.toml").write_text(KEEPER_CONFIG)
         variables |= {"redis": {"REDIS_URL": self.redis_url}, "postgres": {"KEEPER_DATABASE": self.postgres_url}}.get(store, {})
-        variables |= {"CONVOKE_CONFIG": "keeper.toml", "CONVOKE_NODE": f"k{n}", "NATS_URL": self.nats_url, "CONVOKE_NAMESPACE": self.namespace}
+        self.node(n, "compat-keeper", KEEPER_CONFIG, NATS_URL=self.nats_url, **variables)
+
+    def bank(self, store: str, version: str) -> None:
+        """Starts the bank as node 1. On SQLite it has no broker."""
+        variables = {"redis": {"REDIS_URL": self.redis_url}, "nats": {}}.get(store, {"DATABASE_URL": self.database_url(store)})
+        if store == "sqlite":
+            self.node(1, "compat-bank", KEEPER_CONFIG.partition("[nats]")[0], BANK_VERSION=version, **variables)
+        else:
+            self.node(1, "compat-bank", KEEPER_CONFIG, BANK_VERSION=version, NATS_URL=self.nats_url, **variables)
+
+    def node(self, n: int, name: str, config: str, **variables: str) -> None:
+        (self.root / "keeper.toml").write_text(config)
+        variables |= {"CONVOKE_CONFIG": "keeper.toml", "CONVOKE_NODE": f"k{n}", "CONVOKE_NAMESPACE": self.namespace}
         variables["CONVOKE_LISTEN"] = f"127.0.0.1:{self.http(n)}"
-        self.start(f"k{n}", self.http(n), program("compat-keeper"), env=variables)
+        self.start(f"k{n}", self.http(n), program(name), env=variables)
         self.ask(n, "GET", "/readyz")
 
+    def database_url(self, store: str) -> str:
+        return "sqlite://data/sqlite.db" if store == "sqlite" else self.postgres_url
+
+    def projections(self, store: str) -> dict[str, Any]:
+        """Returns the stored state of the bank's projections, by name."""
+        arguments = "projection", "list", "--service", "bank", "--database", self.database_url(store), "--output", "json"
+        fields = "events", "epoch", "position", "applied", "skipped", "has_caught_up", "error"
+        listed = json.loads(self.output(program("convoke"), *arguments))["projections"]
+        return {projection["name"]: {field: projection[field] for field in fields} for projection in listed}
+
+    def job(self, name: str, state: str) -> Any:
+        """Waits until the bank's job `TENANT/KEY` has this state, and returns the job."""
+        def look() -> Any:
+            job = self.json(1, "GET", f"/job/{name}")
+            expect("its state", job["state"], state)
+            return job
+        return self.until(f"the job {name}", look)
+
     def runs(self, n: int, beginning: str) -> list[str]:
-        """Lists the handler calls that the keeper on node `n` has recorded since it started."""
+        """Lists the handler calls that the keeper or the bank on node `n` has recorded since it started."""
         return [run for run in self.json(n, "GET", "/runs") if run.startswith(beginning)]
 
     def orders(self, store: str) -> list[str]:

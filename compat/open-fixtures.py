@@ -10,13 +10,25 @@ names the checks that were skipped.
 """
 import hashlib
 import json
+import re
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from lab import FIXTURES, NODES, RAFT_SETS, Broken, Lab, Migration, expect, program
+from lab import (
+    CONCURRENT_CHECKS,
+    FIXTURES,
+    NODES,
+    Broken,
+    Lab,
+    Migration,
+    expect,
+    first_port,
+    program,
+)
+from wire import Nats
 
 Expected = dict[str, Any]
 
@@ -122,6 +134,104 @@ def format_1_keeper(lab: Lab, expected: Expected, store: str) -> None:
     expect("events on the node that was down", sorted(runs(2, "node", len(missed))), missed)
 
 
+def bank(lab: Lab, expected: Expected, store: str) -> None:
+    is_sql = store in ("postgres", "sqlite")
+    lab.servers(store)
+    if is_sql:
+        expect("the projections", lab.projections(store), expected["projections"])
+    lab.bank(store, "2")
+    bank_jobs(lab, expected, store)
+    for key, deposit in expected["deposits"].items():
+        expect(f"the reply for {key}", lab.json(1, "POST", f"/deposit/{key}", deposit["body"]), deposit["answer"] | {"replayed": True})
+    expect("commands that ran", lab.runs(1, "deposit"), [])
+    deposits = [(f"{key.partition('/')[0]}/{deposit['body']['account']}", deposit["body"]["cents"]) for key, deposit in expected["deposits"].items()]
+    bank_sums(lab, deposits, is_sql)
+
+    # Only acme has used this key.
+    reply = lab.json(1, "POST", "/deposit/globex/broken", {"account": "a", "cents": 64})
+    expect("another tenant's key is replayed", reply.get("replayed", reply), False)
+    expect("the exclusive key's token increases", reply["reply"]["fence"] > expected["deposits"]["globex/first"]["answer"]["reply"]["fence"], True)
+    if store == "postgres":
+        publish_again(lab, b"bank.deposited.v1")
+    deposits.append(("globex/a", 64))
+    bank_sums(lab, deposits, is_sql)
+
+    if is_sql or younger(expected, 1, "rates on NATS and Redis"):
+        expect("a second run within the rate's interval", (lab.json(1, "POST", "/report/500"), lab.runs(1, "report")), (False, []))
+    if is_sql:
+        bank_tables(lab, expected, deposits, store)
+
+
+def publish_again(lab: Lab, name: bytes) -> None:
+    """Publishes the oldest event of this name again, as a relay can after the duplicate window."""
+    with Nats(lab.port("nats")) as nats:
+        event = next(event for event in nats.messages("CONVOKE_EVENTS") if event["subject"].encode().endswith(name))
+        stored = json.loads(nats.request(event["subject"], event["data"], re.sub(rb"Nats-.*\n", b"", event["hdrs"]))[1])
+        expect("the duplicate is stored", stored.get("seq", 0) > event["seq"], True)
+
+
+def bank_sums(lab: Lab, deposits: list[tuple[str, int]], is_sql: bool) -> None:
+    """The queries are fresh, so the first reply must have every deposit."""
+    sums = {account: sum(cents for other, cents in deposits if other == account) for account, _ in deposits}
+    for model in ("totals.v1", "strict.v1", "totals.v2") if is_sql else ("view",):
+        expect(f"the sums of {model}", lab.json(1, "GET", f"/sums/{model}"), sums)
+
+
+def bank_tables(lab: Lab, expected: Expected, deposits: list[tuple[str, int]], store: str) -> None:
+    # totals.v1 continues, strict.v1 had stopped at an event, and totals.v2 is new.
+    for name in ("totals.v1", "strict.v1", "totals.v2"):
+        left = deposits[expected["projections"].get(name, {}).get("applied", 0):]
+        expect(f"the events that {name} applied", set(lab.runs(1, name)), {f"{name} {account} {cents}" for account, cents in left})
+    expect("gaps and errors", {name: found for name, found in lab.projections(store).items() if found["skipped"] or found["error"]}, {})
+    notes = ["first  migration", "second migration", *(f"reserve {name}" for name in expected["jobs"])]
+    expect("the rows of migrations and transaction steps", sorted(lab.json(1, "GET", "/notes")), sorted(notes))
+    lab.stop("k1", kill=True)
+    try:
+        lab.bank(store, "edited")
+    except Broken as error:
+        expect(f"the migration's name in `{error}`", "first note" in str(error), True)
+    else:
+        raise Broken("a node started although an applied migration was edited")
+
+
+def bank_jobs(lab: Lab, expected: Expected, store: str) -> None:
+    def ends(name: str, decisions: str) -> None:
+        expect(f"the reply of {name}", lab.job(name, "done")["reply"], f"{expected['reservations'][name]} {decisions}")
+
+    def is_unchanged(name: str) -> None:
+        expect(f"the job {name}", lab.json(1, "GET", f"/job/{name}"), expected["jobs"][name])
+
+    def enqueue_again(name: str) -> None:
+        """Without a broker, timers and dead letters end with the process."""
+        lab.json(1, "POST", f"/review/{name}/{expected['waits'][name]}")
+
+    is_unchanged("acme/done")
+    if store != "nats" or younger(expected, 1, "dead-lettered jobs on NATS"):
+        is_unchanged("acme/failed")
+        is_unchanged("acme/cancelled")
+        if store == "sqlite":
+            enqueue_again("acme/failed")
+        else:
+            lab.convoke("dead", "replay", "--yes")
+        ends("acme/failed", "declined approved")
+    if store == "nats" and not younger(expected, 29, "workflows on NATS"):
+        return
+    if store == "sqlite":
+        lab.json(1, "POST", "/approve/acme/answered")
+        enqueue_again("acme/answered")
+        enqueue_again("acme/overdue")
+    ends("acme/answered", "declined approved")
+    ends("acme/overdue", "declined timeout")
+    if younger(expected, 29, "a handler that waits"):
+        is_unchanged("acme/open")
+        lab.json(1, "POST", "/approve/acme/open")
+        ends("acme/open", "declined approved")
+        is_unchanged("globex/open")
+        lab.json(1, "POST", "/decline/globex/open")
+        ends("globex/open", "approved declined")
+    expect("transaction steps that ran again", lab.runs(1, "reserve"), [])
+
+
 def three_nodes(lab: Lab, expected: Expected) -> None:
     lab.three_nodes()
     for n in NODES:
@@ -163,11 +273,11 @@ def migrate(lab: Lab, arguments: list[str]) -> None:
 def check(path: Path, migration: Migration = migrate) -> None:
     kind, _, store = path.stem.partition("-")
     expected, is_format_1 = json.loads(path.read_text()), path.parent.name == FORMAT_1
-    with Lab(path.stem) as lab:
+    with Lab() as lab:
         lab.extract(path)
         lab.migration = migration if is_format_1 else None
-        if kind in ("orders", "keeper"):
-            {"orders": orders, "keeper": format_1_keeper if is_format_1 else keeper}[kind](lab, expected, store)
+        if kind in ("orders", "keeper", "bank"):
+            {"orders": orders, "bank": bank, "keeper": format_1_keeper if is_format_1 else keeper}[kind](lab, expected, store)
         else:
             {"three-nodes": three_nodes, "mini-cloud": mini_cloud, "file-store": file_store}[path.stem](lab, expected)
 
@@ -191,10 +301,12 @@ def main(names: list[str]) -> int:
     if not paths or set(names) - {path.stem for path in paths}:
         print(f"FAILED: data sets not found in {FIXTURES}: {', '.join(set(names) - {path.stem for path in paths})}")
         return 1
-    # The Raft sets share their ports, so they run one at a time. The others mostly wait, so they run next to them.
-    lanes = [[path for path in paths if path.stem in RAFT_SETS], *([path] for path in paths if path.stem not in RAFT_SETS)]
-    with ThreadPoolExecutor(max_workers=4) as threads:
-        failed = [name for lane in threads.map(check_each, lanes) for name in lane]
+    # Data sets that share their ports run one at a time. The longest lane starts first.
+    lanes: dict[int | Path, list[Path]] = {}
+    for path in paths:
+        lanes.setdefault(first_port(path) or path, []).append(path)
+    with ThreadPoolExecutor(max_workers=CONCURRENT_CHECKS) as threads:
+        failed = [name for lane in threads.map(check_each, sorted(lanes.values(), key=len, reverse=True)) for name in lane]
     if failed:
         print(f"FAILED: {len(failed)} of {len(paths)} data sets do not open completely: {', '.join(failed)}")
         return 1

@@ -21,7 +21,18 @@ from datetime import datetime
 from functools import partial
 from typing import Any
 
-from lab import FIXTURES, TIMEOUT, Broken, Lab, Migration, expect, program, redis, tool
+from lab import (
+    CONCURRENT_CHECKS,
+    FIXTURES,
+    TIMEOUT,
+    Broken,
+    Lab,
+    Migration,
+    expect,
+    program,
+    redis,
+    tool,
+)
 from wire import Command, Nats, Proxy
 
 open_fixtures = importlib.import_module("open-fixtures")
@@ -39,7 +50,7 @@ def open_after(data_set: str, migration: Migration) -> None:
 @contextmanager
 def servers(release: str, store: str) -> Iterator[tuple[Lab, list[str]]]:
     """Starts the servers on the keeper's data, and returns the arguments that name them."""
-    with Lab("keeper") as lab:
+    with Lab() as lab:
         lab.extract(FIXTURES / release / f"keeper-{store}.json")
         arguments: list[str] = []
         lab.migration = lambda _, given: arguments.extend(given)
@@ -306,7 +317,7 @@ def main(arguments: list[str]) -> int:
                                                a_misspelled_namespace_is_rejected, a_run_that_is_overtaken_leaves_no_lock)}
     filters = [argument for argument in arguments if argument != "--soak"]
     names = [name for name in tests if not filters or any(part in name for part in filters)]
-    with ThreadPoolExecutor(max_workers=4) as threads:
+    with ThreadPoolExecutor(max_workers=CONCURRENT_CHECKS) as threads:
         passed = list(threads.map(lambda name: run(name, tests[name]), names))
     print(f"{'ok' if passed and all(passed) else 'FAILED'}: {sum(passed)} of {len(passed)} migration tests passed")
     return int(not (passed and all(passed)))
