@@ -21,7 +21,6 @@ use super::effects::Witness;
 use crate::process::Node;
 
 const IDS: [&str; 3] = ["node1", "node2", "node3"];
-/// It includes the pause in which new nodes take over the enqueued commands of format 2.
 const PATIENCE: Duration = Duration::from_secs(90);
 /// The orders that each step must see, both over HTTP and from jobs.
 const ORDERS_PER_STEP: usize = 20;
@@ -193,12 +192,13 @@ async fn an_old_node_joins_a_namespace_that_a_current_one_created_and_keeps_its_
     assert_eq!(first.text_of("orderId"), again.text_of("orderId"));
 
     let longer = nats::Config::new(fleet.nats.url()).events(|events| events.max_age *= 2);
-    let start = async || {
-        let transport = nats::Transport::connect_with(longer.clone()).await.expect("a valid configuration");
-        convoke::App::new("other").node("other").transport(transport).start().await
-    };
-    let error = start().await.expect_err("the old node would stop at its next reconnect").to_string();
-    assert!(error.contains(r#"the node "node2" runs an older release"#), "{error}");
-    fleet.deploy(1, false).await;
-    start().await.expect("it raises the limit");
+    let transport = nats::Transport::connect_with(longer.clone()).await.expect("a valid configuration");
+    let jetstream = transport.jetstream();
+    let other = convoke::App::new("other").node("other").transport(transport);
+    let _other = other.start().await.expect("it raises the limit");
+    fleet.deploy(1, true).await;
+    let again = fleet.nodes[1].place("k-1").await.expect("the node responds");
+    assert_eq!(first.text_of("orderId"), again.text_of("orderId"));
+    let events = jetstream.get_stream("CONVOKE_EVENTS").await.expect("the stream exists");
+    assert_eq!(events.cached_info().config.max_age, longer.events.max_age);
 }
