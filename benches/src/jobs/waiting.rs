@@ -3,7 +3,7 @@
 //! The record is what makes a workflow visible and cancellable. The baseline keeps it in memory, so it makes only the
 //! calls to NATS that waiting itself needs.
 
-use std::{sync::Arc, time::Duration};
+use std::{any::Any, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use convoke::{
@@ -44,6 +44,7 @@ impl JobRecordsInMemory {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl InboxStore for JobRecordsInMemory {
     fn load<'a>(&'a self, scope: &'a str) -> BoxFuture<'a, Result<Option<(Bytes, u64)>, StoreError>> {
         self.of(scope).load(scope)
@@ -60,6 +61,18 @@ impl InboxStore for JobRecordsInMemory {
 
     fn remove<'a>(&'a self, scope: &'a str) -> BoxFuture<'a, Result<(), StoreError>> {
         self.of(scope).remove(scope)
+    }
+
+    fn has_one_writer(&self) -> bool {
+        self.others.has_one_writer()
+    }
+
+    fn outlives_node(&self) -> bool {
+        self.others.outlives_node()
+    }
+
+    fn as_any(&self) -> Option<&(dyn Any + Send + Sync)> {
+        self.others.as_any()
     }
 }
 

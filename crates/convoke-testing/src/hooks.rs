@@ -11,7 +11,7 @@ use std::{fmt, sync::Arc};
 use convoke_core::{
     BoxFuture, Stores,
     backend::{
-        outbox::{Committed, OutboxCommit, OutboxStore, RelaySettings, RoutingKey, SlotState, Writes},
+        outbox::{OutboxCommit, OutboxStore, RelaySettings, RoutingKey, SlotState, SplitCommit, Writes},
         store::{Claim, ClaimHolder, ClaimKey, Claimed, StoreError},
         transport::{Consume, ConsumeSpec, Outgoing, Receipt, Transport, TransportError},
     },
@@ -90,14 +90,14 @@ pub trait Hooks: Send + Sync + 'static {
         inner.check(writes, routing)
     }
 
-    /// Replaces `OutboxStore::commit`. Commits with several keys come here too, and use one slot.
+    /// Replaces `OutboxStore::commit_by_key`, through which a node makes every commit.
     fn commit(
         &self,
         inner: &dyn OutboxStore,
         outbox: &RelaySettings,
         commit: OutboxCommit<'_>,
-    ) -> impl Future<Output = Result<Committed, StoreError>> + Send {
-        async move { self.store(Box::pin(async move { inner.commit(outbox, commit).await })).await }
+    ) -> impl Future<Output = Result<SplitCommit, StoreError>> + Send {
+        async move { self.store(Box::pin(async move { inner.commit_by_key(outbox, commit).await })).await }
     }
 
     /// Surrounds `OutboxStore::settle`.

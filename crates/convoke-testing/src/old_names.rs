@@ -1,4 +1,4 @@
-//! The paths of release `f89cd0b`, which are hidden from this crate's documentation.
+//! The paths of release 0.1.0, which are hidden from this crate's documentation.
 //!
 //! `convoke-conformance` re-exports and documents these tools. They are defined here because that crate depends
 //! on this one.

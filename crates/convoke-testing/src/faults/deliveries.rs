@@ -20,6 +20,9 @@ use super::{
     plan::{DeliveryFault, RepeatedDelivery},
 };
 
+/// One of the two methods through which a transport delivers an event.
+type ConsumeMethod = fn(&dyn Consume, Incoming) -> BoxFuture<'static, Settled>;
+
 /// A consumer as a bus with faults reaches it.
 pub(crate) struct FaultyDeliveries {
     inner: Arc<dyn Consume>,
@@ -56,13 +59,12 @@ impl FaultyDeliveries {
         });
         DeliveryPlace { before, handed_over: Some(handed_over) }
     }
-}
 
-impl Consume for FaultyDeliveries {
-    fn consume(&self, incoming: Incoming) -> BoxFuture<'static, Settled> {
+    fn deliver(&self, incoming: Incoming, consume: ConsumeMethod) -> BoxFuture<'static, Settled> {
         let DeliveryFault { hold, again } = self.plan.arrival(&incoming.name);
         let DeliveryPlace { before, handed_over } = self.place(&incoming);
         let inner = self.inner.clone();
+        let inner = move |incoming| consume(&*inner, incoming);
         if before.is_none() && hold.is_zero() {
             return hand_over(inner, incoming, again); // now: the order of the calls is the order of the stream
         }
@@ -75,6 +77,21 @@ impl Consume for FaultyDeliveries {
             drop(handed_over);
             settling.await
         })
+    }
+}
+
+#[deny(clippy::missing_trait_methods)]
+impl Consume for FaultyDeliveries {
+    fn consume(&self, incoming: Incoming) -> BoxFuture<'static, Settled> {
+        self.deliver(incoming, Consume::consume)
+    }
+
+    fn consume_before_checkpoint(&self, incoming: Incoming) -> BoxFuture<'static, Settled> {
+        self.deliver(incoming, Consume::consume_before_checkpoint)
+    }
+
+    fn save_checkpoint(&self) -> BoxFuture<'static, Settled> {
+        self.inner.save_checkpoint()
     }
 
     fn replay(&self, incoming: Incoming, replay: Replay) -> BoxFuture<'static, Settled> {
@@ -115,15 +132,15 @@ impl Consume for FaultyDeliveries {
 }
 
 fn hand_over(
-    inner: Arc<dyn Consume>,
+    inner: impl Fn(Incoming) -> BoxFuture<'static, Settled> + Send + 'static,
     incoming: Incoming,
     again: Option<RepeatedDelivery>,
 ) -> BoxFuture<'static, Settled> {
-    let first = inner.consume(incoming.clone());
+    let first = inner(incoming.clone());
     match again {
         None => first,
         Some(RepeatedDelivery::AtOnce) => {
-            let second = inner.consume(incoming);
+            let second = inner(incoming);
             Box::pin(async move {
                 let (first, second) = tokio::join!(first, second);
                 if first == Settled::Done { second } else { first }
@@ -131,7 +148,7 @@ fn hand_over(
         }
         Some(RepeatedDelivery::WhenSettled) => Box::pin(async move {
             let settled = first.await;
-            if settled == Settled::Done { inner.consume(incoming).await } else { settled }
+            if settled == Settled::Done { inner(incoming).await } else { settled }
         }),
     }
 }

@@ -6,7 +6,7 @@ use convoke_core::{
     backend::{
         outbox::{
             Committed, OutboxCommit, OutboxStore, RelaySettings, RoutingKey, RowResult, SlotLease, SlotState,
-            Writes,
+            SplitCommit, Writes,
         },
         projection::ProjectionStore,
         store::{
@@ -25,6 +25,7 @@ fn lazy<'a, T: 'a>(call: impl FnOnce() -> Call<'a, T> + Send + 'a) -> Call<'a, T
     Box::pin(async move { call().await })
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl<H: Hooks> IdempotencyStore for Hooked<dyn IdempotencyStore, H> {
     fn name(&self) -> &'static str {
         self.inner.name()
@@ -68,12 +69,19 @@ impl<H: Hooks> IdempotencyStore for Hooked<dyn IdempotencyStore, H> {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl<H: Hooks> InboxStore for Hooked<dyn InboxStore, H> {
     fn load<'a>(&'a self, scope: &'a str) -> Call<'a, Option<(Bytes, u64)>> {
         Box::pin(self.hooks.load(lazy(move || self.inner.load(scope))))
     }
     fn save<'a>(&'a self, scope: &'a str, record: Bytes, expected: Option<u64>) -> Call<'a, u64> {
         Box::pin(self.hooks.save(scope, expected, lazy(move || self.inner.save(scope, record, expected))))
+    }
+    fn has_one_writer(&self) -> bool {
+        self.inner.has_one_writer()
+    }
+    fn outlives_node(&self) -> bool {
+        true
     }
     fn as_any(&self) -> Option<&(dyn std::any::Any + Send + Sync)> {
         self.inner.as_any()
@@ -83,6 +91,7 @@ impl<H: Hooks> InboxStore for Hooked<dyn InboxStore, H> {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl<H: Hooks> OutboxStore for Hooked<dyn OutboxStore, H> {
     fn slots(&self) -> u16 {
         self.inner.slots()
@@ -94,6 +103,13 @@ impl<H: Hooks> OutboxStore for Hooked<dyn OutboxStore, H> {
         self.hooks.check(&*self.inner, writes, routing)
     }
     fn commit<'a>(&'a self, outbox: &'a RelaySettings, commit: OutboxCommit<'a>) -> Call<'a, Committed> {
+        Box::pin(self.hooks.store(lazy(move || self.inner.commit(outbox, commit))))
+    }
+    fn commit_by_key<'a>(
+        &'a self,
+        outbox: &'a RelaySettings,
+        commit: OutboxCommit<'a>,
+    ) -> Call<'a, SplitCommit> {
         Box::pin(self.hooks.commit(&*self.inner, outbox, commit))
     }
     fn take<'a>(&'a self, outbox: &'a RelaySettings, slot: u16) -> Call<'a, SlotState> {

@@ -11,6 +11,7 @@ use convoke_core::{
         TransportHealth,
     },
     dead_letter::{DeadLetter, DeadLetters},
+    in_process::InProcess,
     report::{Backlogs, NodeAnswer, NodeInspector, NodeQuestion},
 };
 use tokio::time::Instant;
@@ -20,6 +21,7 @@ use super::{Hooked, Hooks};
 
 type Call<'a, T> = BoxFuture<'a, Result<T, TransportError>>;
 
+#[deny(clippy::missing_trait_methods)]
 impl<H: Hooks> Transport for Hooked<dyn Transport, H> {
     fn publish(&self, message: Outgoing, deadline: Instant) -> Call<'_, Receipt> {
         Box::pin(self.hooks.publish(&self.inner, message, deadline))
@@ -47,6 +49,9 @@ impl<H: Hooks> Transport for Hooked<dyn Transport, H> {
     }
     fn dead_letter(&self, letter: DeadLetter, deadline: Instant) -> Call<'_, u64> {
         self.inner.dead_letter(letter, deadline)
+    }
+    fn bury(&self, letter: DeadLetter, deadline: Instant) -> Call<'_, ()> {
+        Box::pin(async move { self.dead_letter(letter, deadline).await.map(drop) })
     }
     fn dead_letters(&self) -> Option<Arc<dyn DeadLetters>> {
         self.inner.dead_letters()
@@ -117,5 +122,9 @@ impl<H: Hooks> Transport for Hooked<dyn Transport, H> {
     }
     fn warnings(&self) -> Vec<String> {
         self.inner.warnings()
+    }
+    /// With the bus in hand, the node would go around the hooks.
+    fn in_process(&self) -> Option<&InProcess> {
+        None
     }
 }

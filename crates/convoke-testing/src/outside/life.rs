@@ -76,7 +76,9 @@ impl Life {
     pub fn stores(self: &Arc<Self>, inner: &Stores) -> Stores {
         let outside = Arc::new(OutsideStores::new(inner.clone(), self.clone()));
         let outbox = inner.outbox.is_some().then(|| outside.clone() as _);
-        Stores { idempotency: outside.clone(), inbox: outside.clone(), awaited: outside, outbox }
+        let awaited = Stores { inbox: inner.awaited.clone(), ..inner.clone() };
+        let awaited = Arc::new(OutsideStores::new(awaited, self.clone()));
+        Stores { idempotency: outside.clone(), inbox: outside, awaited, outbox }
     }
 
     /// Returns a behaviour that makes handlers' awaits and [`step`](super::step)s count as crash points. Add

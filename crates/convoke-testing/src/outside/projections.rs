@@ -26,6 +26,7 @@ struct OutsideBatch {
     life: Arc<Life>,
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl ProjectionStore for OutsideProjections {
     fn load<'a>(&'a self, key: &'a ProjectionKey) -> Call<'a, Option<StoredProjection>> {
         Box::pin(self.life.try_call("load projection", None, self.inner.load(key)))
@@ -61,6 +62,7 @@ impl ProjectionStore for OutsideProjections {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl ProjectionBatch for OutsideBatch {
     fn applied<'a>(&'a mut self, ids: &'a [Uuid]) -> Call<'a, Vec<Uuid>> {
         self.inner.applied(ids)

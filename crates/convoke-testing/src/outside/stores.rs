@@ -78,6 +78,7 @@ impl OutsideStores {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl IdempotencyStore for OutsideStores {
     fn name(&self) -> &'static str {
         self.inner.idempotency.name()
@@ -122,12 +123,15 @@ impl IdempotencyStore for OutsideStores {
     fn ping(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(self.life.try_call("ping", None, self.inner.idempotency.ping()))
     }
-
+    fn warning(&self) -> Option<String> {
+        self.inner.idempotency.warning()
+    }
     fn findings(&self, profile: Profile) -> BoxFuture<'_, Vec<Finding>> {
         self.inner.idempotency.findings(profile)
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl InboxStore for OutsideStores {
     fn load<'a>(&'a self, scope: &'a str) -> BoxFuture<'a, Result<Option<(Bytes, u64)>, StoreError>> {
         Box::pin(self.life.try_call("load", None, self.inner.inbox.load(scope)))
@@ -140,6 +144,13 @@ impl InboxStore for OutsideStores {
     ) -> BoxFuture<'a, Result<u64, StoreError>> {
         Box::pin(self.life.try_call("save", None, self.save_outside(scope, record, expected)))
     }
+    fn has_one_writer(&self) -> bool {
+        self.inner.inbox.has_one_writer()
+    }
+    /// The test keeps even in-process stores from one life of the node to the next.
+    fn outlives_node(&self) -> bool {
+        true
+    }
     fn as_any(&self) -> Option<&(dyn std::any::Any + Send + Sync)> {
         self.inner.inbox.as_any()
     }
@@ -148,6 +159,7 @@ impl InboxStore for OutsideStores {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl OutboxStore for OutsideStores {
     fn slots(&self) -> u16 {
         self.outbox().slots()

@@ -13,7 +13,7 @@ use convoke_core::{
     },
     dead_letter::{DeadLetter, DeadLetters},
     in_process::InProcess,
-    report::Backlogs,
+    report::{Backlogs, NodeAnswer, NodeInspector, NodeQuestion},
 };
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -65,6 +65,7 @@ impl OutsideTransport {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl Transport for OutsideTransport {
     fn capability(&self) -> Capability {
         self.inner.capability()
@@ -98,6 +99,9 @@ impl Transport for OutsideTransport {
         let name = format!("dead-letter {}", letter.message.name);
         Box::pin(self.life.try_call(name, Some(by), self.dead_letter_outside(letter, by)))
     }
+    fn bury(&self, letter: DeadLetter, by: Instant) -> BoxFuture<'_, Result<(), TransportError>> {
+        Box::pin(async move { self.dead_letter(letter, by).await.map(drop) })
+    }
     fn dead_letters(&self) -> Option<Arc<dyn DeadLetters>> {
         self.inner.dead_letters()
     }
@@ -112,6 +116,15 @@ impl Transport for OutsideTransport {
     ) -> BoxFuture<'a, Result<Response, TransportError>> {
         let name = format!("ask {node} {}", message.name);
         Box::pin(self.life.try_call(name, Some(by), self.inner.request_node(node, message, by)))
+    }
+    fn inspected_by(&self, inspector: NodeInspector) {
+        self.inner.inspected_by(inspector);
+    }
+    fn ask_nodes(&self, question: NodeQuestion, by: Instant) -> BoxFuture<'_, Vec<NodeAnswer>> {
+        self.inner.ask_nodes(question, by)
+    }
+    fn backlog(&self, by: Instant) -> BoxFuture<'_, Result<u64, TransportError>> {
+        self.inner.backlog(by)
     }
     fn backlogs<'a>(
         &'a self,
@@ -192,6 +205,9 @@ impl Transport for OutsideTransport {
     }
     fn health(&self) -> TransportHealth {
         self.inner.health()
+    }
+    fn warnings(&self) -> Vec<String> {
+        self.inner.warnings()
     }
     fn in_process(&self) -> Option<&InProcess> {
         self.inner.in_process()

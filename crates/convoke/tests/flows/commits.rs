@@ -10,7 +10,7 @@ use std::{
 use convoke::{
     BoxError, Context, Fault, Stores,
     backend::{
-        outbox::{Committed, OutboxCommit, OutboxStore, RelaySettings, RoutingKey, Writes},
+        outbox::{OutboxCommit, OutboxStore, RelaySettings, RoutingKey, SplitCommit, Writes},
         store::{Claim, ClaimHolder, ClaimKey, Claimed, StoreError},
     },
     in_process::InProcessStores,
@@ -39,9 +39,9 @@ impl Hooks for Database {
         inner: &dyn OutboxStore,
         outbox: &RelaySettings,
         commit: OutboxCommit<'_>,
-    ) -> Result<Committed, StoreError> {
-        let committed = inner.commit(outbox, OutboxCommit { writes: &[], ..commit }).await?;
-        if matches!(committed, Committed::Stored(_)) {
+    ) -> Result<SplitCommit, StoreError> {
+        let committed = inner.commit_by_key(outbox, OutboxCommit { writes: &[], ..commit }).await?;
+        if matches!(committed, SplitCommit::Stored(_)) {
             commit
                 .writes
                 .iter()

@@ -5,7 +5,7 @@
 mod plan;
 mod prediction;
 
-use std::{collections::BTreeSet, env, sync::Arc};
+use std::{any::Any, collections::BTreeSet, env, sync::Arc};
 
 use bytes::Bytes;
 use convoke::{
@@ -35,6 +35,7 @@ struct Planted(&'static str);
 
 struct PlantedInbox(Arc<dyn InboxStore>, Planted);
 
+#[deny(clippy::missing_trait_methods)]
 impl InboxStore for PlantedInbox {
     fn load<'a>(&'a self, scope: &'a str) -> BoxFuture<'a, Result<Option<(Bytes, u64)>, StoreError>> {
         Box::pin(async move {
@@ -56,6 +57,15 @@ impl InboxStore for PlantedInbox {
     }
     fn remove<'a>(&'a self, scope: &'a str) -> BoxFuture<'a, Result<(), StoreError>> {
         self.0.remove(scope)
+    }
+    fn has_one_writer(&self) -> bool {
+        self.0.has_one_writer()
+    }
+    fn outlives_node(&self) -> bool {
+        self.0.outlives_node()
+    }
+    fn as_any(&self) -> Option<&(dyn Any + Send + Sync)> {
+        self.0.as_any()
     }
 }
 

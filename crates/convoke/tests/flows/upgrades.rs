@@ -1,5 +1,5 @@
 //! Workflows that nodes of storage formats 2 and 3 stored, or still read and write.
-use std::{collections::BTreeMap, sync::Arc};
+use std::{any::Any, collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use convoke::{
@@ -115,6 +115,7 @@ async fn a_step_that_was_removed_from_the_handler_does_not_block_a_wait() {
 /// Stores each record as an older node would leave it after reading and writing it.
 struct RewrittenByOlderNode(Arc<dyn InboxStore>);
 
+#[deny(clippy::missing_trait_methods)]
 impl InboxStore for RewrittenByOlderNode {
     fn load<'a>(&'a self, scope: &'a str) -> BoxFuture<'a, Result<Option<(Bytes, u64)>, StoreError>> {
         self.0.load(scope)
@@ -136,6 +137,15 @@ impl InboxStore for RewrittenByOlderNode {
     }
     fn remove<'a>(&'a self, scope: &'a str) -> BoxFuture<'a, Result<(), StoreError>> {
         self.0.remove(scope)
+    }
+    fn has_one_writer(&self) -> bool {
+        self.0.has_one_writer()
+    }
+    fn outlives_node(&self) -> bool {
+        self.0.outlives_node()
+    }
+    fn as_any(&self) -> Option<&(dyn Any + Send + Sync)> {
+        self.0.as_any()
     }
 }
 

@@ -10,7 +10,7 @@ use std::{
 use convoke::{
     App, Command, Context, Event, Handled, Node, Outcome, State, Stores,
     backend::{
-        outbox::{Committed, OutboxCommit, OutboxStore, RelaySettings},
+        outbox::{OutboxCommit, OutboxStore, RelaySettings, SplitCommit},
         store::StoreError,
         transport::{Outgoing, Receipt, Transport, TransportError, partition_of},
     },
@@ -186,9 +186,9 @@ impl Hooks for SlowOutbox {
         inner: &dyn OutboxStore,
         outbox: &RelaySettings,
         commit: OutboxCommit<'_>,
-    ) -> Result<Committed, StoreError> {
+    ) -> Result<SplitCommit, StoreError> {
         sleep(Duration::from_secs(6)).await;
-        inner.commit(outbox, commit).await
+        inner.commit_by_key(outbox, commit).await
     }
 }
 

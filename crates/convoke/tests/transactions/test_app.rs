@@ -6,7 +6,7 @@ use convoke::{
     sql::{AnyTx, Migration, sqlx::query},
 };
 use convoke_conformance::is_soak;
-use convoke_testing::{Faults, Setup, TestApp};
+use convoke_testing::{Faults, Setup, TestApp, eventually};
 use serde::{Deserialize, Serialize};
 
 /// No table has a key, so each would show a repetition.
@@ -137,6 +137,21 @@ async fn seeded_faults_repeat_and_lose_no_row_on_sqlite() {
 #[tokio::test]
 async fn seeded_faults_repeat_and_lose_no_row_on_postgres() {
     check_faults(Setup::postgres).await;
+}
+
+#[handler]
+async fn sell_with_a_step(_: Sell, cx: &Context, _tx: AnyTx) -> Outcome<Sell> {
+    Ok(cx.once("notify", async |_| Ok::<_, std::io::Error>(())).await?)
+}
+
+#[tokio::test]
+async fn sqlite_has_one_writer_under_faults_too() {
+    let setup = TestApp::of(|| App::new("sales").function(sell_with_a_step)).sqlite(MIGRATIONS);
+    let app = setup.faults(Faults::from_seed(0)).start().await;
+    app.enqueue(Sell(1)).await.unwrap();
+    eventually("the job is a dead letter", async || !app.dead_letters().is_empty()).await;
+    let letter = format!("{:?}", app.dead_letters());
+    assert!(letter.contains("one writer"), "{letter}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,7 +7,7 @@ use std::{
 use convoke::{
     BoxFuture, Stores,
     backend::{
-        outbox::{Committed, OutboxCommit, OutboxStore, RelaySettings, RoutingKey, SlotState, Writes},
+        outbox::{OutboxCommit, OutboxStore, RelaySettings, RoutingKey, SlotState, SplitCommit, Writes},
         store::{Claim, ClaimHolder, ClaimKey, Claimed, StoreError},
         transport::{Envelope, Outgoing, Receipt, Transport, TransportError},
     },
@@ -84,10 +84,10 @@ impl Shelf {
         &self,
         outbox: &RelaySettings,
         commit: OutboxCommit<'_>,
-    ) -> Result<Committed, StoreError> {
+    ) -> Result<SplitCommit, StoreError> {
         let committed =
-            OutboxStore::commit(&*self.inner, outbox, OutboxCommit { writes: &[], ..commit }).await?;
-        if matches!(committed, Committed::Stored(_)) {
+            OutboxStore::commit_by_key(&*self.inner, outbox, OutboxCommit { writes: &[], ..commit }).await?;
+        if matches!(committed, SplitCommit::Stored(_)) {
             let deposits = commit.writes.iter().filter_map(|writes| writes.get::<Deposit>());
             *self.balance.lock().unwrap() += deposits.map(|deposit| deposit.0).sum::<u32>();
         }
@@ -142,13 +142,13 @@ impl Hooks for PlantedHooks {
         _: &dyn OutboxStore,
         outbox: &RelaySettings,
         commit: OutboxCommit<'_>,
-    ) -> Result<Committed, StoreError> {
+    ) -> Result<SplitCommit, StoreError> {
         let commit = match self.planted {
             Planted::ForgetsRows => OutboxCommit { rows: &[], ..commit },
             _ => commit,
         };
         if self.shelf.next.lock().unwrap().pop_front_if(|next| *next == StoreAnswer::Full).is_some() {
-            return Ok(Committed::Full);
+            return Ok(SplitCommit::Full);
         }
         self.shelf.answer(self.shelf.commit(outbox, commit)).await
     }
