@@ -5,10 +5,11 @@ use std::{
 };
 
 use convoke::{
-    App, nats,
+    App, Event, Handled, handler, nats,
     sql::sqlx::{PgPool, raw_sql},
 };
 use convoke_testing::TestProcess;
+use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
@@ -21,12 +22,23 @@ use crate::ledger::{Ledger, PATIENCE, on_node, start};
 const URLS: [&str; 2] = ["LATE_COMMITS_NATS", "LATE_COMMITS_DATABASE"];
 const IN_TRANSACTION: &str = "SELECT count(*) FROM pg_stat_activity WHERE state = 'idle in transaction' AND query LIKE 'INSERT INTO entries%'";
 
+/// Its handler has no transaction, so the node writes its checkpoint separately.
+#[derive(Debug, Clone, Serialize, Deserialize, Event)]
+#[event(name = "late-commits.noted.v1")]
+struct Noted {}
+
+#[handler]
+async fn note(_: Noted) -> Handled {
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a node of the tests below"]
 async fn node_process() {
     let [nats, database] = URLS.map(|name| env::var(name).unwrap());
     let pool = PgPool::connect(&database).await.unwrap();
-    let node = start(App::new("ledger").node("n1").function(on_node), nats::Config::new(nats), &pool).await;
+    let app = App::new("ledger").node("n1").function(on_node).function(note);
+    let node = start(app, nats::Config::new(nats), &pool).await;
     TestProcess::say_ready();
     TestProcess::hung_up().await;
     // `stop` is polled first, so the node is already stopping when the table appears.
@@ -116,7 +128,8 @@ impl PostgresProxy {
     }
 }
 
-/// Runs a node until event 1 is committed but not acknowledged, and the COMMIT of event 2 is held.
+/// Runs a node until event 1 is committed and the COMMIT of event 2 is held. Event 1 is usually not acknowledged, but it
+/// is if its checkpoint gets the write turn before the second handler does.
 async fn held_in_commit(ledger: &Ledger, proxy: &PostgresProxy) -> (TestProcess, oneshot::Sender<Release>) {
     let node = proxy.node(ledger).await;
     ledger.post(0..1).await;
@@ -139,7 +152,10 @@ async fn a_commit_that_arrives_after_its_node_was_killed_is_not_repeated_after_a
     drop(node);
     ledger.run("INSERT INTO held VALUES (2)").await;
     let save = proxy.trap("UPDATE convoke_checkpoints");
-    let (successor, save) = tokio::join!(proxy.node(&ledger), save);
+    let successor = proxy.node(&ledger).await;
+    // If event 1 was acknowledged, the successor has no other reason to write.
+    ledger.mediator().publish(Noted {}).await.unwrap();
+    let save = save.await;
     late.send(Release::Pass).unwrap();
     ledger.counts("SELECT count(*) FROM entries", 3).await;
     ledger.run("CREATE TABLE late AS SELECT version FROM convoke_checkpoints").await;

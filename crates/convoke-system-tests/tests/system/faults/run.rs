@@ -120,19 +120,20 @@ async fn violations(
     print(test, &history, begun.elapsed(), drained);
     let mut violations = history.violations();
     violations.extend(late);
-    violations.extend(watch.iter().flat_map(|watch| unready(fleet, &watch.samples(), &history)));
+    violations.extend(watch.iter().flat_map(|watch| unready(fleet, watch, &history)));
     violations
 }
 
 /// How the nodes' readiness followed what callers met, and where it did not.
-fn unready(fleet: &Fleet, samples: &[(Instant, [bool; 3])], history: &History) -> Vec<String> {
+fn unready(fleet: &Fleet, watch: &Watch, history: &History) -> Vec<String> {
+    let samples = &watch.samples();
     let longest = readiness::longest_without(samples);
     println!("  longest time without a ready node {longest:.1?}");
     if fleet.store.is_some() {
         let never = longest.is_zero();
         return if never { Vec::new() } else { vec![format!("no node was ready for {longest:?}")] };
     }
-    let gaps = Gap::all(samples, &history.record.placed);
+    let gaps = Gap::all(samples, &history.record.placed, &watch.inbox_led());
     gaps.iter().for_each(Gap::print);
     gaps.iter().filter_map(Gap::violation).collect()
 }
