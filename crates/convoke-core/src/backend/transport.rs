@@ -571,8 +571,7 @@ impl std::error::Error for TransportError {
 /// node and in every version.
 ///
 /// ```
-/// assert_eq!(convoke_core::backend::transport::partition_of("order-17"), convoke_core::backend::transport::partition_of("order-17"));
-/// assert!(convoke_core::backend::transport::partition_of("order-17") < convoke_core::backend::transport::PARTITIONS);
+/// assert_eq!(convoke_core::backend::transport::partition_of("order-17"), 46);
 /// ```
 pub fn partition_of(key: &str) -> u8 {
     let hash = key.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
