@@ -1,4 +1,4 @@
-//! The names of release `f89cd0b`. The crate root re-exports them and hides them from the documentation.
+//! The names of release 0.1.0. The crate root re-exports them and hides them from the documentation.
 #![expect(deprecated, reason = "implements the deprecated type")]
 
 use std::{fmt, sync::Arc};

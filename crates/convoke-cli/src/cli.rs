@@ -8,10 +8,10 @@ mod messages;
 mod migrate;
 mod projection;
 
-use std::{num::NonZeroU32, path::PathBuf};
+use std::{num::NonZeroU32, path::PathBuf, sync::LazyLock};
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use convoke_core::Profile;
+use convoke_core::{Profile, backend::format::STORAGE_FORMAT};
 use uuid::Uuid;
 
 pub(crate) use command_line::{Action, ExtraCommand};
@@ -26,11 +26,14 @@ pub(crate) use projection::{ProjectionCommand, ProjectionFlags};
 
 use crate::{CommandFailure, database::DatabaseFlag};
 
+static VERSION: LazyLock<String> =
+    LazyLock::new(|| format!("{} (storage format {STORAGE_FORMAT})", env!("CARGO_PKG_VERSION")));
+
 /// Inspects and repairs a running Convoke system, and sends messages to it.
 ///
 /// Exits with status 0 on success, 1 if it failed or found a problem, and 2 on a usage error.
 #[derive(Debug, Parser)]
-#[command(name = "convoke", version, propagate_version = true, max_term_width = 100)]
+#[command(name = "convoke", version = VERSION.as_str(), propagate_version = true, max_term_width = 100)]
 pub struct Cli {
     /// The subcommand.
     #[command(subcommand)]

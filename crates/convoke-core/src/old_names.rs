@@ -1,4 +1,4 @@
-//! The paths of release `f89cd0b`. The crate root re-exports them and hides them from the documentation.
+//! The paths of release 0.1.0. The crate root re-exports them and hides them from the documentation.
 //!
 //! An item that only moved is re-exported, which Rust cannot deprecate. A deprecated alias would be a second item of
 //! the same name, and so ambiguous in a program that imports both the root and the item's module with `*`.

@@ -1,4 +1,4 @@
-//! The names of release `f89cd0b`. The crate root re-exports them and hides them from the documentation.
+//! The names of release 0.1.0. The crate root re-exports them and hides them from the documentation.
 #![allow(missing_docs, reason = "each item is documented under its current name")]
 
 #[deprecated(note = "use `DeadLetterConfig`")]

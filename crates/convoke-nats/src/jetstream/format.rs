@@ -4,13 +4,12 @@
 //! renames or reinterprets anything first raises the oldest permitted format there, and on each stream whose consumers it
 //! changes. Formats 1 to 4 wrote no metadata.
 
+use convoke_core::backend::format::STORAGE_FORMAT;
 use serde_json::{Value, json};
 
 use super::{api, declare::StreamInfo};
 use crate::{base::error::Error, connection::request::RequestInbox};
 
-/// The format that this release writes.
-pub(crate) const FORMAT: u32 = 5;
 /// The oldest format whose nodes can use what this release creates.
 const FORMAT_MIN: u32 = 2;
 
@@ -23,7 +22,7 @@ const MIGRATION: &str = "convoke-migration";
 
 /// The metadata of a stream that this release creates.
 pub(super) fn metadata() -> Value {
-    json!({ WRITTEN_BY: FORMAT.to_string(), USABLE_FROM: FORMAT_MIN.to_string() })
+    json!({ WRITTEN_BY: STORAGE_FORMAT.to_string(), USABLE_FROM: FORMAT_MIN.to_string() })
 }
 
 /// Returns `true` if a newer release wrote this stream or consumer.
@@ -34,7 +33,7 @@ pub(crate) fn is_newer(config: &Value) -> bool {
 /// A value that is no number comes from a release that counts differently.
 fn exceeds_ours(config: &Value, key: &str) -> bool {
     let found = config["metadata"][key].as_str();
-    found.is_some_and(|found| !found.parse::<u32>().is_ok_and(|found| found <= FORMAT))
+    found.is_some_and(|found| !found.parse::<u32>().is_ok_and(|found| found <= STORAGE_FORMAT))
 }
 
 /// Checks that this release may use a stream or consumer with this configuration. `kind` says which it is.
@@ -44,7 +43,7 @@ pub(crate) fn check(kind: &str, config: &Value) -> Result<(), Error> {
         let needed = metadata[USABLE_FROM].as_str().unwrap_or_default().escape_debug();
         return Err(Error::refused(format!(
             "a newer release of Convoke wrote the {kind} {name}: it needs storage format {needed} or later, and this \
-             release has format {FORMAT}; upgrade this program"
+             release has format {STORAGE_FORMAT}; upgrade this program"
         )));
     }
     if metadata[MIGRATION].is_string() {
@@ -102,8 +101,8 @@ mod tests {
     fn only_the_oldest_permitted_format_decides() {
         let usable = |metadata| check("stream", &json!({"name": "S", "metadata": metadata})).is_ok();
         assert!(usable(Value::Null) && usable(metadata()));
-        assert!(usable(json!({WRITTEN_BY: "99", USABLE_FROM: FORMAT.to_string()})));
-        assert!(!usable(json!({USABLE_FROM: (FORMAT + 1).to_string()})));
+        assert!(usable(json!({WRITTEN_BY: "99", USABLE_FROM: STORAGE_FORMAT.to_string()})));
+        assert!(!usable(json!({USABLE_FROM: (STORAGE_FORMAT + 1).to_string()})));
         assert!(!usable(json!({USABLE_FROM: "2.1"})));
         assert!(!usable(json!({MIGRATION: ""})));
     }

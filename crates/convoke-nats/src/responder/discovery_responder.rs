@@ -12,6 +12,7 @@ use std::{
 use async_nats::{Message, Subject, Subscriber};
 use convoke_core::{
     MessageKind,
+    backend::format::STORAGE_FORMAT,
     description::Runs,
     report::{HandlerReport, NodeInspector},
 };
@@ -30,7 +31,6 @@ use crate::{
         subjects::{NodeSubjects, StreamSource},
     },
     connection::fire::post,
-    jetstream::format::FORMAT,
     server::ServerAccess,
     wire,
 };
@@ -254,6 +254,6 @@ fn response(verb: &str, names: &NodeSubjects) -> Value {
         "name": names.service,
         "id": names.node,
         "version": env!("CARGO_PKG_VERSION"),
-        "metadata": { "namespace": names.namespace, "format": FORMAT.to_string() },
+        "metadata": { "namespace": names.namespace, "format": STORAGE_FORMAT.to_string() },
     })
 }
