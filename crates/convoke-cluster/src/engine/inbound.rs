@@ -73,7 +73,7 @@ impl InboundService {
     /// another cluster, without what only this one remembers.
     pub(crate) fn tell(&self, founded: bool) {
         let told = self.founded.set(founded).is_ok();
-        debug_assert!(told, "a node looks at its disk once");
+        assert!(told, "a node looks at its disk once");
     }
 
     /// Waits for a leader that added this node, and says its place. Whoever calls another name is refused.
@@ -105,7 +105,7 @@ impl InboundService {
     ) {
         let open = RunningService { served: RaftService { raft, snapshots, answers }, votes_from };
         let opened = self.open.set(open).is_ok();
-        debug_assert!(opened, "a node gets its place once");
+        assert!(opened, "a node gets its place once");
     }
 
     fn served(&self) -> Result<&RaftService<ReplicatedMachine>, String> {
