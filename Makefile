@@ -7,11 +7,11 @@ ALL := $(CURRENT) --all-targets --all-features
 NEXTEST := $(shell cargo nextest --version >/dev/null 2>&1 && echo yes)
 SKIP_LOG := $(CURDIR)/target/skipped-tests.txt
 # The release whose nodes `make soak` replaces under load.
-OLD_RELEASE := bdb8ad1
+OLD_RELEASE := f55da368
 
 THREE_NODES := start-cluster start-node1 start-node2 start-node3 clean
 
-.PHONY: $(THREE_NODES) help run demo test test-build test-run test-docs compat compat-build matrix verify contracts instructions docs portable fix soak bench-quick bench
+.PHONY: $(THREE_NODES) help run demo test test-quick test-build test-run test-docs compat compat-build compat-run matrix verify contracts instructions docs portable fix soak bench-quick bench
 
 help: ## Show this list
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):.*## (.*)/  \1\t\2/' | expand -t 16
@@ -29,9 +29,13 @@ $(THREE_NODES):
 	@$(MAKE) --no-print-directory -C examples/three-nodes $@
 
 test: test-build ## Run the tests with real servers (found, or fetched into target/tools)
-	@$(MAKE) --no-print-directory test-run
-	@$(MAKE) --no-print-directory test-docs
+	@$(MAKE) --no-print-directory --keep-going test-docs test-run
 	@if [ -s "$(SKIP_LOG)" ]; then echo "These tests were skipped, because a tool is missing:"; sort -u "$(SKIP_LOG)"; fi
+
+# It names the whole workspace and all features, as `make test` does, so that the two share what they compile.
+test-quick: ## Run the tests that need no server, in a few minutes; needs cargo-nextest
+	cargo nextest run --locked --workspace --all-features --profile quick --lib \
+		$(addprefix --test ,calls delivery flows leaders conformance wire)
 
 test-build:
 	scripts/get-servers.sh & cargo test --locked --workspace --all-features --no-run && wait $$!
@@ -40,9 +44,10 @@ test-run: export CONVOKE_SKIP_LOG = $(SKIP_LOG)
 test-run:
 	@rm -f "$(SKIP_LOG)"
 ifeq ($(NEXTEST),yes)
-	cargo nextest run --locked --workspace --all-features $(if $(CI),--profile ci)
+	scripts/run-tests.py
 else
-	cargo test --locked --workspace --all-features --no-fail-fast --lib --bins --tests --examples
+	cargo test --locked --workspace --all-features --no-fail-fast --tests -- --skip sim::
+	cargo test --locked --package convoke-cluster --lib --config profile.dev.package.convoke-cluster.opt-level=1 sim::
 endif
 
 # The facade tests the examples of the macros.
@@ -50,6 +55,9 @@ test-docs:
 	cargo test --locked --workspace --exclude convoke-macros --all-features --no-fail-fast --doc
 
 compat: compat-build ## Check that the programs and stored data of releases still work
+	@$(MAKE) --no-print-directory compat-run
+
+compat-run:
 	scripts/get-servers.sh nats redis postgres
 	compat/run-programs.py; programs=$$?; compat/open-fixtures.py && compat/test-migration.py && exit $$programs
 
@@ -61,7 +69,7 @@ compat-build:
 matrix: ## Run the conformance suites and the order system on old and new versions of each server
 	scripts/matrix.py
 
-verify: ## Check format, lints, docs, packages, deployment, contracts, instructions, licences; writes nothing
+verify: ## Check format, lints, docs, packages, deployment, contracts, instructions, licences; print the size
 	cargo fmt --all --check
 	scripts/lint-scripts.sh
 	cargo clippy --locked $(ALL) -- -D warnings
@@ -76,6 +84,7 @@ verify: ## Check format, lints, docs, packages, deployment, contracts, instructi
 	scripts/contracts.sh
 	scripts/instructions.py
 	scripts/deny.sh
+	scripts/size.py
 
 instructions: ## Accept what the paths of each message cost now, for benches/instructions.json
 	scripts/get-servers.sh valgrind
