@@ -32,9 +32,10 @@ test: test-build ## Run the tests with real servers (found, or fetched into targ
 	@$(MAKE) --no-print-directory --keep-going test-docs test-run
 	@if [ -s "$(SKIP_LOG)" ]; then echo "These tests were skipped, because a tool is missing:"; sort -u "$(SKIP_LOG)"; fi
 
-# It names the whole workspace and all features, as `make test` does, so that the two share what they compile.
+# It names the whole workspace and all features, as `make test` does, so that the two share their dependencies.
 test-quick: ## Run the tests that need no server, in a few minutes; needs cargo-nextest
 	cargo nextest run --locked --workspace --all-features --profile quick --lib \
+		--config profile.dev.package.convoke-cluster.opt-level=0 \
 		$(addprefix --test ,calls delivery flows leaders conformance wire)
 
 test-build:
@@ -46,8 +47,7 @@ test-run:
 ifeq ($(NEXTEST),yes)
 	scripts/run-tests.py
 else
-	cargo test --locked --workspace --all-features --no-fail-fast --tests -- --skip sim::
-	cargo test --locked --package convoke-cluster --lib --config profile.dev.package.convoke-cluster.opt-level=1 sim::
+	cargo test --locked --workspace --all-features --no-fail-fast --tests
 endif
 
 # The facade tests the examples of the macros.

@@ -18,7 +18,6 @@ from xml.etree import ElementTree
 ROOT = Path(__file__).resolve().parent.parent
 PASSED = ROOT / ".config/passed.json"
 SLOWEST_SHOWN = 50
-SIMULATIONS = "package(convoke-cluster) & test(/^sim::/)"
 
 
 @dataclass(frozen=True)
@@ -47,7 +46,7 @@ def core(*modules: str) -> list[str]:
 
 RAFT = Suite(
     "Raft's simulations and fault tests",
-    f"({SIMULATIONS}) | binary(=raft_faults)"
+    "package(convoke-cluster) & test(/^sim::/) | binary(=raft_faults)"
     " | (package(three-nodes) | package(mini-cloud) | package(file-store)) & test(/^(faults|failing)::/)",
     (
         "Cargo.lock", "Cargo.toml", "crates/convoke-cluster/", "crates/convoke-testing/", "examples/three-nodes/",
@@ -63,11 +62,6 @@ MACRO_ERRORS = Suite(
         *core("lib", "app", "handler", "message", "schedule", "runtime/context", "runtime/mediator", "workflow/call"),
     ),
 )
-
-
-def nextest(profile: str, *arguments: str) -> bool:
-    command = ["cargo", "nextest", "run", "--locked", "--profile", profile, *arguments]
-    return subprocess.run(command, cwd=ROOT, check=False).returncode == 0
 
 
 def print_times(report: Path) -> None:
@@ -93,13 +87,12 @@ def main() -> int:
     for suite in skipped:
         print(f"tests: skipping {suite.name}, which passed with the same {', '.join(suite.inputs)}", flush=True)
 
-    # The simulations are ten times as fast with optimisation. Only they pay for that build.
-    optimised = ["--package", "convoke-cluster", "--lib", "--config", "profile.dev.package.convoke-cluster.opt-level=1"]
-    has_passed = RAFT in skipped or nextest("simulations", *optimised, "--filterset", SIMULATIONS)
-    left_out = " | ".join(f"({tests})" for tests in [SIMULATIONS, *(suite.tests for suite in skipped)])
+    command = ["cargo", "nextest", "run", "--locked", "--workspace", "--all-features", "--profile", profile]
+    if skipped:
+        command += ["--filterset", " & ".join(f"not ({suite.tests})" for suite in skipped)]
     report = ROOT / "target/nextest/ci/junit.xml"
     report.unlink(missing_ok=True)
-    has_passed &= nextest(profile, "--workspace", "--all-features", "--filterset", f"not ({left_out})")
+    has_passed = subprocess.run(command, cwd=ROOT, check=False).returncode == 0
     if report.exists():
         print_times(report)
 
