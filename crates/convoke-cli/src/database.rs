@@ -15,7 +15,7 @@ use convoke_sql::{
     sqlx::{Pool, Postgres, Sqlite, pool::PoolOptions},
 };
 
-use crate::{CommandFailure, cli::SqlDialect};
+use crate::{CommandFailure, cli::SqlDialect, settings::Settings};
 
 /// The longest time that the database may take to let us in.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -26,6 +26,15 @@ pub struct DatabaseFlag {
     /// The service's database: `postgres://..` or `sqlite:orders.db`.
     #[arg(long, value_name = "URL", env = "CONVOKE_DATABASE", hide_env_values = true)]
     pub database: Option<String>,
+}
+
+impl DatabaseFlag {
+    /// Returns the flag's URL, or else the one that a node would use.
+    pub(crate) fn or_configured(&self, settings: &Settings) -> Option<String> {
+        let given =
+            [self.database.clone(), std::env::var("DATABASE_URL").ok(), settings.database.url.clone()];
+        given.into_iter().flatten().find(|url| !url.is_empty())
+    }
 }
 
 /// Reads which kind of database a URL names.
@@ -74,6 +83,14 @@ pub(crate) async fn projections(url: &str) -> Result<Arc<dyn ProjectionStore>, C
         SqlDialect::Sqlite => stores::<Sqlite>(url).await?.projections(),
     };
     store.ok_or_else(|| CommandFailure::failed("this database does not support projections"))
+}
+
+/// The stores of a database, as a node has them.
+pub(crate) async fn node_stores(url: &str) -> Result<convoke_core::Stores, CommandFailure> {
+    Ok(match dialect(url)? {
+        SqlDialect::Postgres => stores::<Postgres>(url).await?.into(),
+        SqlDialect::Sqlite => stores::<Sqlite>(url).await?.into(),
+    })
 }
 
 async fn stores<D: SqlDatabase>(url: &str) -> Result<Stores<D>, CommandFailure> {

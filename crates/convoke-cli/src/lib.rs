@@ -12,6 +12,7 @@
 //! | `convoke prune` | removes the consumers of nodes that are gone: [`prune::remove_gone_nodes`] |
 //! | `convoke group` | shows and rewinds consumer groups: [`convoke_nats::ConsumerGroups`] |
 //! | `convoke projection` | lists and repairs projections: [`convoke_core::backend::projection::ProjectionAdmin`] |
+//! | `convoke store adopt` | pairs a service's store with its broker: [`convoke_core::backend::pairing::adopt`] |
 //! | `convoke migrate` | converts data in storage format 1 |
 //! | `convoke sql schema` | prints the SQL that creates Convoke's tables: [`cli::SqlDialect::schema`] |
 //! | `convoke outbox` | lists and retries outbox messages: [`outbox::ServiceOutbox`] |
@@ -40,6 +41,7 @@ mod print;
 mod projection;
 pub mod prune;
 pub mod settings;
+mod store;
 mod table;
 pub mod tail;
 pub mod way;
@@ -120,6 +122,7 @@ async fn perform_extra(
         ExtraCommand::Jobs { command } => jobs::run(command, settings, printer).await,
         ExtraCommand::Migrate(flags) => migrate::run(flags, settings, printer).await,
         ExtraCommand::Projection { command } => projection::run(command, settings, printer).await,
+        ExtraCommand::Store { command } => store::run(command, settings, printer).await,
         ExtraCommand::Schedule { command } => jobs::run_schedule(command, settings, printer).await,
     }
 }

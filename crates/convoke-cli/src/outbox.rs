@@ -84,10 +84,7 @@ impl ServiceOutbox {
         let config = settings.redis.as_ref().ok_or_else(|| {
             CommandFailure::usage("no outbox store was given: set --redis (or REDIS_URL), or --database")
         })?;
-        // whether it is good enough is the doctor's matter
-        let config = config.clone().profile(convoke_core::Profile::Fast);
-        convoke_redis::check(&config).await?; // says whether it is there, where connecting would wait
-        let stores = Stores::connect_with(config).await?;
+        let stores = connect_redis(config).await?;
         Ok(Self { admin: Box::new(stores.outbox(&settings.namespace, &of.service)) })
     }
 
@@ -154,6 +151,13 @@ impl ServiceOutbox {
         }
         Ok(places)
     }
+}
+
+/// Connects to the stores in Redis. Whether the server meets the profile is left to `convoke doctor`.
+pub(crate) async fn connect_redis(config: &convoke_redis::Config) -> Result<Stores, CommandFailure> {
+    let config = config.clone().profile(convoke_core::Profile::Fast);
+    convoke_redis::check(&config).await?; // says whether it is there, where connecting would wait
+    Ok(Stores::connect_with(config).await?)
 }
 
 impl ShownRow {

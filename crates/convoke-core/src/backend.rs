@@ -10,6 +10,7 @@ pub(crate) mod dead_letter;
 pub mod format;
 pub(crate) mod forward;
 pub mod outbox;
+pub mod pairing;
 pub(crate) mod parking;
 pub mod projection;
 pub(crate) mod report;

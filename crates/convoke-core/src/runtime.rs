@@ -13,6 +13,7 @@ pub(crate) mod metrics;
 pub(crate) mod node;
 pub(crate) mod outbox;
 pub(crate) mod outgoing;
+pub(crate) mod pairing;
 pub(crate) mod projection;
 pub mod report;
 pub(crate) mod shared;

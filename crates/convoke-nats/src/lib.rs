@@ -47,10 +47,10 @@
 //!
 //! | Bucket | Contents |
 //! |---|---|
-//! | `<NS>_CLAIMS` | Claims and outcomes |
+//! | `<NS>_CLAIMS` | Claims, outcomes, and the store's side of each service's pairing |
 //! | `<NS>_INBOX` | Checkpoints, workflow steps and schedules |
 //! | `<NS>_AWAITED` | Awaited events and the workflows that wait for them |
-//! | `<NS>_NODES` | The process that owns each node ID, the owners of each group's partitions, and each service's [`Lease`]. A process that loses its node ID stops. |
+//! | `<NS>_NODES` | The process that owns each node ID, the owners of each group's partitions, and each service's [`Lease`] and store. A process that loses its node ID stops. |
 //!
 //! # Consumers
 //!

@@ -1,6 +1,7 @@
 mod jobs;
 mod joining;
 pub(crate) mod node_id;
+mod pairing;
 mod provision;
 mod reading;
 mod republishing;
@@ -20,6 +21,7 @@ use async_nats::Subject;
 use convoke_core::{
     BoxFuture, MessageKind,
     backend::{
+        pairing::BrokerPairing,
         sync::Mutex,
         transport::{
             Capability, Consume, ConsumeSpec, DelayedPage, EventRange, EventReader, LeaveReport,
@@ -53,7 +55,7 @@ use crate::{
     server::ServerAccess,
     stores::WeakStores,
     stores::{Stores, StoresConfig},
-    transport::supervisor::TransportSupervisor,
+    transport::{pairing::PairingRecord, supervisor::TransportSupervisor},
     wire,
 };
 
@@ -412,6 +414,11 @@ impl convoke_core::backend::transport::Transport for Transport {
     }
     fn parking(&self) -> Option<Arc<dyn convoke_core::backend::transport::ParkingStore>> {
         Some(Arc::new(ServiceParking { names: self.names.get()?.clone(), server: self.server.clone() }))
+    }
+    fn pairing(&self, namespace: &str, service: &str) -> Option<BrokerPairing> {
+        let names = NodeSubjects::of_service(namespace, service).ok()?;
+        let record = PairingRecord::new(&self.server, &names, self.names.get().is_some());
+        Some(BrokerPairing::new(record, self.config.profile))
     }
     fn event_retention(&self) -> Option<Duration> {
         Some(self.server.limits.event_age(&self.config))

@@ -5,6 +5,7 @@ use super::{
     BulkFlags, Cli, DeadCommand, EnqueueFlags, Global, GroupCommand, JobsCommand, MigrateFlags,
     ProjectionCommand, Run, ScheduleCommand,
 };
+use crate::store::StoreCommand;
 
 /// The id of `dead replay --on`.
 const ON: &str = "on";
@@ -58,6 +59,12 @@ pub(crate) enum ExtraCommand {
         /// What to do with it.
         #[command(subcommand)]
         command: ScheduleCommand,
+    },
+    /// Pairs a service's store with its broker.
+    Store {
+        /// What to do with it.
+        #[command(subcommand)]
+        command: StoreCommand,
     },
 }
 

@@ -16,6 +16,7 @@ mod migrate_raft;
 mod nodes;
 mod outbox;
 mod projection;
+mod store;
 mod support;
 mod tail;
 mod usage;

@@ -5,7 +5,7 @@ use std::{
 };
 
 use futures_util::future::try_join_all;
-use tokio::sync::watch;
+use tokio::{sync::watch, task::JoinSet};
 use tracing::{debug, info, warn};
 
 use super::read_models;
@@ -13,6 +13,7 @@ use crate::{
     BoxFuture,
     backend::{
         format::NewerRecords,
+        pairing::PairingSides,
         report::NodeInspector,
         stores::Stores,
         transport::{ConsumeSpec, NodeIdentity, ServeSpec, Subscription, Transport},
@@ -20,6 +21,7 @@ use crate::{
     base::log_limit::OutageLines,
     config::Config,
     handler::{OnDead, behavior::Wrap, description::Description, registry::RegisteredHandler},
+    in_process::InProcessStores,
     message::{MessageKind, start_error::Error},
     runtime::{
         claim::Leases,
@@ -33,6 +35,7 @@ use crate::{
         metrics::{self, CallMetrics},
         node::{FailingHandlers, HealthCheck, LastFine, Node, NodeBacklogs, NodeInner, StreamGaps},
         outbox::OutboxRelay,
+        pairing::PairingGuard,
         projection::{KeptType, Projections},
         report::NodeActivity,
         shared::NodeShared,
@@ -119,7 +122,7 @@ impl Built {
         let Self { singletons, scheduled, wraps, carried, awaited, .. } = self;
         transport.open(&identity).await?;
         nowhere_to_park(&registered, &*transport)?;
-        let shared = shared(identity, config, transport, stores);
+        let mut shared = shared(identity, config, transport, stores);
         let writes = shared.relay.as_ref().is_some_and(OutboxRelay::takes_writes);
         let endpoint = |(place, handler)| {
             Arc::new(HandlerEndpoint::new(
@@ -141,6 +144,7 @@ impl Built {
         let needs_stores = consumers.iter().any(|(subscription, _)| *subscription != Subscription::View)
             || requests.iter().any(|endpoint| endpoint.info.idempotent)
             || projections.iter().next().is_some();
+        shared.pairing = pairing(&shared, needs_stores, &consumers, &projections);
         let inner = Arc::new(NodeInner {
             replaying: AtomicBool::new(consumers.iter().any(|one| one.0 == Subscription::View)),
             endpoints: requests.iter().map(|endpoint| (endpoint.info.name, endpoint.clone())).collect(),
@@ -166,12 +170,12 @@ impl Built {
             gaps: StreamGaps::default(),
             backlogs: NodeBacklogs::default(),
         });
-        read_models::prepare(&inner).await.inspect_err(|_| inner.transport.abandon())?;
+        let pairing = check_stores(&inner).await.inspect_err(|_| inner.transport.abandon())?;
         metrics::register_metrics(&inner);
         inner.transport.inspected_by(NodeInspector::new(&inner));
         let forwarded = inner.forwarded.get_or_init(|| ForwardedAnswer::requests(&inner));
         // From here on a failure drops the node, and with it whatever was joined so far.
-        let mut node = Node::new(inner.clone());
+        let mut node = Node::new(inner.clone(), pairing);
         for (subscription, handlers) in consumers {
             consume(&inner, subscription, handlers).await?;
         }
@@ -199,10 +203,36 @@ fn shared(
         config,
         transport,
         stores,
+        pairing: None,
         outage_lines: OutageLines::default(),
         newer_records: NewerRecords::default(),
         exclusive_keys: ExclusiveKeys::default(),
         stopping: watch::Sender::new(false),
+    }
+}
+
+/// A store needs no pairing if it ends with the process, or if the node keeps nothing in it.
+fn pairing(
+    node: &NodeShared,
+    needs_stores: bool,
+    consumers: &[(Subscription, ByName)],
+    projections: &Projections,
+) -> Option<Arc<PairingGuard>> {
+    if node.stores.idempotency.name() == InProcessStores::NAME || !needs_stores && node.relay.is_none() {
+        return None;
+    }
+    let shares_work =
+        consumers.iter().any(|one| matches!(one.0, Subscription::Jobs | Subscription::Group(_)))
+            || projections.iter().next().is_some();
+    PairingSides::new(&node.identity, &node.stores, &*node.transport, shares_work).map(PairingGuard::new)
+}
+
+/// Returns the task that keeps the pairing. The pairing comes last, so that a node which fails anyway changes none.
+async fn check_stores(inner: &NodeInner) -> Result<JoinSet<()>, Error> {
+    read_models::prepare(inner).await?;
+    match &inner.pairing {
+        Some(pairing) => pairing.start().await,
+        None => Ok(JoinSet::new()),
     }
 }
 

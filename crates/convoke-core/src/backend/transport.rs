@@ -21,6 +21,7 @@ use crate::{
     BoxError, BoxFuture,
     backend::{
         dead_letter::{DeadLetter, DeadLetters, Replay},
+        pairing::BrokerPairing,
         report::{Backlogs, NodeAnswer, NodeInspector, NodeQuestion},
     },
     message::{Invalid, MessageKind, error::DeliveryError, start_error::Error},
@@ -106,6 +107,13 @@ pub trait Transport: Any + Send + Sync {
     }
     /// Returns the store for parked messages. If this returns `None`, handlers cannot use `on_dead = "park"`.
     fn parking(&self) -> Option<Arc<dyn ParkingStore>> {
+        None
+    }
+    /// Returns the broker's side of a service's [pairing](super::pairing). It must work before [`open`](Self::open) too.
+    ///
+    /// If a networked transport returns `None`, nothing checks that its nodes use the right store. A wrapper forwards this method.
+    fn pairing(&self, namespace: &str, service: &str) -> Option<BrokerPairing> {
+        let _ = (namespace, service);
         None
     }
     /// Sends a request directly to the node with this ID, bypassing the queue groups. Followers use it to

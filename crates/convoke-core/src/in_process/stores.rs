@@ -71,6 +71,8 @@ struct InboxRecord {
 }
 
 impl InProcessStores {
+    pub(crate) const NAME: &str = "in-process";
+
     /// Sets the maximum number of claims. At the limit, idempotent commands fail until a claim expires. At
     /// least 1. Default: 1,000,000.
     #[must_use]
@@ -174,7 +176,7 @@ impl StoresState {
 
 impl IdempotencyStore for InProcessStores {
     fn name(&self) -> &'static str {
-        "in-process"
+        Self::NAME
     }
 
     fn is_shared(&self) -> bool {

@@ -162,6 +162,7 @@ impl Deref for NodeInner {
 pub struct Node {
     inner: Arc<NodeInner>,
     _relaying: Option<RelayTask>,
+    _pairing: JoinSet<()>,
     singletons: JoinSet<()>,
     schedules: JoinSet<()>,
     projections: JoinSet<()>,
@@ -169,12 +170,13 @@ pub struct Node {
 }
 
 impl Node {
-    pub(crate) fn new(inner: Arc<NodeInner>) -> Self {
+    pub(crate) fn new(inner: Arc<NodeInner>, pairing: JoinSet<()>) -> Self {
         let _relaying = RelayTask::start(&inner);
         let projections = Projections::start(&inner);
         Self {
             inner,
             _relaying,
+            _pairing: pairing,
             singletons: JoinSet::new(),
             schedules: JoinSet::new(),
             projections,
@@ -270,6 +272,9 @@ impl Node {
                 return sentence;
             }
             if let Some(sentence) = self.inner.projections.failure() {
+                return sentence;
+            }
+            if let Some(sentence) = self.inner.pairing.as_ref().and_then(|pairing| pairing.failure()) {
                 return sentence;
             }
             tokio::time::sleep(FAILURE_PAUSE).await;

@@ -19,7 +19,7 @@ use crate::{
         log_limit::OutageLines,
     },
     config::Config,
-    runtime::{claim::Leases, limits::ExclusiveKeys, outbox::OutboxRelay},
+    runtime::{claim::Leases, limits::ExclusiveKeys, outbox::OutboxRelay, pairing::PairingGuard},
 };
 
 /// The pause between looks at a store or broker that is away.
@@ -48,6 +48,8 @@ pub(crate) struct NodeShared {
     pub(crate) stores: Stores,
     /// The relay, when the stores have an outbox.
     pub(crate) relay: Option<OutboxRelay>,
+    /// `None` if the node's store needs no pairing, or its transport keeps none.
+    pub(crate) pairing: Option<Arc<PairingGuard>>,
     pub(crate) outage_lines: OutageLines,
     pub(crate) newer_records: NewerRecords,
     pub(crate) leases: Arc<Leases>,
@@ -58,6 +60,11 @@ pub(crate) struct NodeShared {
 impl NodeShared {
     pub(crate) fn is_stopping(&self) -> bool {
         *self.stopping.borrow()
+    }
+
+    /// Returns the pairing while it keeps the node from claiming keys and relaying.
+    pub(crate) fn unpaired(&self) -> Option<&PairingGuard> {
+        self.pairing.as_deref().filter(|pairing| !pairing.is_paired())
     }
 
     /// Waits until the node stops.

@@ -238,6 +238,10 @@ impl NodeSubjects {
     pub(crate) fn lease_news(&self) -> String {
         format!("{}.nodes.{}__leader", self.namespace, self.service)
     }
+    /// The record that names the service's store.
+    pub(crate) fn pairing_record(&self) -> String {
+        format!("$KV.{}.{}__store", self.nodes_bucket(), self.service)
+    }
     /// The inbox prefix of the service's nodes, so that a user may read the answers of one service alone.
     pub(crate) fn inbox_prefix(&self) -> String {
         format!("_INBOX.{}.{}", self.namespace, self.service)

@@ -3,7 +3,10 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use convoke_core::{
     BoxFuture,
-    backend::store::{InboxStore, StoreError},
+    backend::{
+        pairing,
+        store::{InboxStore, StoreError},
+    },
 };
 use uuid::Uuid;
 
@@ -23,7 +26,7 @@ const HEAD_BYTES: usize = 1 + 16 + 8;
 
 impl InboxStore for Stores {
     fn load<'a>(&'a self, scope: &'a str) -> BoxFuture<'a, Result<Option<(Bytes, u64)>, StoreError>> {
-        Box::pin(self.load_from(&self.inner.inbox, scope))
+        Box::pin(self.load_from(self.bucket_of(scope), scope))
     }
 
     fn save<'a>(
@@ -32,11 +35,11 @@ impl InboxStore for Stores {
         record: Bytes,
         expected: Option<u64>,
     ) -> BoxFuture<'a, Result<u64, StoreError>> {
-        Box::pin(self.save_to(&self.inner.inbox, scope, record, expected))
+        Box::pin(self.save_to(self.bucket_of(scope), scope, record, expected))
     }
 
     fn remove<'a>(&'a self, scope: &'a str) -> BoxFuture<'a, Result<(), StoreError>> {
-        Box::pin(async move { self.inner.inbox.remove(&key::checkpoint(scope)?, self.deadline()).await })
+        Box::pin(async move { self.bucket_of(scope).remove(&key::checkpoint(scope)?, self.deadline()).await })
     }
 }
 
@@ -65,6 +68,11 @@ impl InboxStore for AwaitedEvents {
 }
 
 impl Stores {
+    /// The pairing is kept with the claims, whose loss it reveals. A service may also have no inbox bucket.
+    fn bucket_of(&self, scope: &str) -> &RecordBucket {
+        if scope.ends_with(pairing::SCOPE_SUFFIX) { &self.inner.claims } else { &self.inner.inbox }
+    }
+
     async fn load_from(
         &self,
         bucket: &RecordBucket,

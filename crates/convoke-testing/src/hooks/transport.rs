@@ -5,10 +5,13 @@ use std::{
 
 use convoke_core::{
     BoxFuture,
-    backend::transport::{
-        Capability, Consume, ConsumeSpec, DelayedPage, EventRange, EventReader, LeaveReport, NodeIdentity,
-        Outgoing, ParkingStore, Receipt, Response, Serve, ServeSpec, Transport, TransportError,
-        TransportHealth,
+    backend::{
+        pairing::BrokerPairing,
+        transport::{
+            Capability, Consume, ConsumeSpec, DelayedPage, EventRange, EventReader, LeaveReport,
+            NodeIdentity, Outgoing, ParkingStore, Receipt, Response, Serve, ServeSpec, Transport,
+            TransportError, TransportHealth,
+        },
     },
     dead_letter::{DeadLetter, DeadLetters},
     in_process::InProcess,
@@ -58,6 +61,9 @@ impl<H: Hooks> Transport for Hooked<dyn Transport, H> {
     }
     fn parking(&self) -> Option<Arc<dyn ParkingStore>> {
         self.inner.parking()
+    }
+    fn pairing(&self, namespace: &str, service: &str) -> Option<BrokerPairing> {
+        self.inner.pairing(namespace, service)
     }
     fn request_node<'a>(&'a self, node: &'a str, message: Outgoing, deadline: Instant) -> Call<'a, Response> {
         self.inner.request_node(node, message, deadline)

@@ -6,10 +6,13 @@ use std::{
 
 use convoke_core::{
     BoxFuture,
-    backend::transport::{
-        Capability, Consume, ConsumeSpec, DelayedPage, EventRange, EventReader, LeaveReport, NodeIdentity,
-        Outgoing, ParkingStore, Receipt, Response, Serve, ServeSpec, Subscription, Transport, TransportError,
-        TransportHealth,
+    backend::{
+        pairing::BrokerPairing,
+        transport::{
+            Capability, Consume, ConsumeSpec, DelayedPage, EventRange, EventReader, LeaveReport,
+            NodeIdentity, Outgoing, ParkingStore, Receipt, Response, Serve, ServeSpec, Subscription,
+            Transport, TransportError, TransportHealth,
+        },
     },
     dead_letter::{DeadLetter, DeadLetters},
     in_process::InProcess,
@@ -107,6 +110,9 @@ impl Transport for OutsideTransport {
     }
     fn parking(&self) -> Option<Arc<dyn ParkingStore>> {
         self.inner.parking()
+    }
+    fn pairing(&self, namespace: &str, service: &str) -> Option<BrokerPairing> {
+        self.inner.pairing(namespace, service)
     }
     fn request_node<'a>(
         &'a self,

@@ -158,7 +158,9 @@ async fn a_commit_that_arrives_after_its_node_was_killed_is_not_repeated_after_a
     let save = save.await;
     late.send(Release::Pass).unwrap();
     ledger.counts("SELECT count(*) FROM entries", 3).await;
-    ledger.run("CREATE TABLE late AS SELECT version FROM convoke_checkpoints").await;
+    ledger
+        .run("CREATE TABLE late AS SELECT version FROM convoke_checkpoints WHERE scope = 'convoke:ledger:n1'")
+        .await;
     save.send(Release::Pass).unwrap();
     ledger.counts("SELECT count(*) FROM convoke_checkpoints JOIN late USING (version)", 0).await;
     drop(successor);

@@ -12,6 +12,7 @@ mod newer_progress;
 mod on_postgres;
 mod on_sqlite;
 mod outbox;
+mod pairing;
 mod projection;
 mod restores;
 mod shop;

@@ -6,7 +6,11 @@ use tracing::{debug, warn};
 use uuid::Uuid;
 
 use crate::{
-    backend::store::{Claim, ClaimHolder, ClaimKey, Claimed, StoreError, StoredOutcome},
+    BoxFuture,
+    backend::{
+        store::{Claim, ClaimHolder, ClaimKey, Claimed, StoreError, StoredOutcome},
+        transport::TransportHealth,
+    },
     runtime::shared::{NodeShared, store_backoff},
 };
 
@@ -68,6 +72,26 @@ impl NodeShared {
         }
     }
 
+    fn claim_if_paired<'a>(
+        &'a self,
+        key: &'a ClaimKey,
+        claim: Claim,
+        waiter: Waiter,
+    ) -> BoxFuture<'a, Result<Claimed, StoreError>> {
+        let store = &*self.stores.idempotency;
+        let Some(pairing) = self.unpaired() else { return store.claim(key, claim) };
+        Box::pin(async move {
+            // A node that has not reached its broker yet cannot check, and still commits its own process's commands.
+            let is_alone = matches!(waiter, Waiter::Caller(_))
+                && pairing.is_unchecked()
+                && matches!(self.transport.health(), TransportHealth::Down(_));
+            if !is_alone {
+                pairing.admit().await?;
+            }
+            store.claim(key, claim).await
+        })
+    }
+
     /// Claims a key, and waits while it is busy. Each call to the store gets a new `claim.owner`.
     pub(crate) async fn claim_turn(
         &self,
@@ -82,11 +106,11 @@ impl NodeShared {
             claim.owner = Uuid::now_v7();
             let since = Instant::now();
             let claimed = match waiter {
-                Waiter::Caller(deadline) => timeout_at(deadline, store.claim(key, claim))
+                Waiter::Caller(deadline) => timeout_at(deadline, self.claim_if_paired(key, claim, waiter))
                     .await
                     .unwrap_or_else(|_| Err(StoreError::unavailable("no reply before the deadline"))),
                 Waiter::Stream if self.is_stopping() => return Err(NoTurn::Interrupted),
-                Waiter::Stream => store.claim(key, claim).await,
+                Waiter::Stream => self.claim_if_paired(key, claim, waiter).await,
             };
             if let Some(newer) = claimed.as_ref().err().and_then(StoreError::newer_format) {
                 self.newer_records.report(newer);

@@ -247,6 +247,10 @@ impl NodeInner {
         for (place, dependency) in dependencies.iter_mut().enumerate() {
             self.last_fine.excuse(place, dependency);
         }
+        let is_explained =
+            dependencies[..=LastFine::STORE_PLACE].iter().any(|one| one.needed && one.problem.is_some());
+        dependencies
+            .extend(self.pairing.as_ref().and_then(|one| one.dependency(self.needs_stores, is_explained)));
         let warning = |sentence| Dependency::new(self.transport.capability().name, false, Some(sentence));
         dependencies.extend(self.transport.warnings().into_iter().map(warning));
         let claims = &self.stores.idempotency;

@@ -80,6 +80,13 @@ impl NodeShared {
         let _draining = relay.active_drains.enter(slot);
         let batch = if batch.is_some() { batch } else { relay.take_slot(slot).await };
         let Some(held) = batch else { return };
+        // Without a commit that waits, these are rows that any node may have left.
+        if let Some(pairing) = self.pairing.as_ref().filter(|_| relayed.is_none())
+            && !Box::pin(pairing.is_paired_now()).await
+        {
+            self.settle_rows(relay, SlotLease { slot, fence: held.batch.fence }, &[], false).await;
+            return;
+        }
         let Some((held, published)) = self.without_repeats(relay, slot, held).await else { return };
         let (mut next, mut since) = (Some(held.batch), held.since);
         while let Some(RowBatch { fence, rows }) = next {
@@ -176,6 +183,9 @@ impl NodeShared {
         published: &[Uuid],
         window: PublishWindow,
     ) -> (Vec<RowResult>, bool) {
+        if self.unpaired().is_some() {
+            return (Vec::new(), false);
+        }
         let (mut settled, mut goes_on) = (Vec::new(), true);
         let mut partitions: BTreeMap<(u8, usize), Partition<'_>> = BTreeMap::new();
         for (index, (place, row)) in rows.iter().enumerate() {

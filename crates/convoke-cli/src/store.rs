@@ -1,0 +1,65 @@
+//! Pairs a service's store with its broker.
+use clap::Subcommand;
+use convoke_core::{Stores, backend::pairing::adopt, in_process::InProcess};
+use serde_json::json;
+
+use crate::{
+    CommandFailure, Exit,
+    database::{self, DatabaseFlag},
+    outbox,
+    print::{Printer, wrapped},
+    settings::{self, Settings},
+};
+
+const WIDTH: usize = 80;
+
+/// What to do with a store.
+#[derive(Debug, Subcommand)]
+pub(crate) enum StoreCommand {
+    /// Confirms that a service's store and this NATS belong together, after one of them was replaced or lost its data.
+    ///
+    /// The store is the database if one is given, or else Redis, or else NATS itself. It fails while a node of the previous
+    /// pairing is running.
+    Adopt {
+        /// The service that uses the store.
+        #[arg(long, value_name = "NAME")]
+        service: String,
+        #[command(flatten)]
+        database: DatabaseFlag,
+        /// Confirms that the service runs without NATS from now on.
+        #[arg(long)]
+        without_broker: bool,
+    },
+}
+
+pub(crate) async fn run(
+    StoreCommand::Adopt { service, database, without_broker }: &StoreCommand,
+    settings: &Settings,
+    printer: &Printer,
+) -> Result<Exit, CommandFailure> {
+    let nats = if *without_broker { None } else { Some(settings::connect(settings).await?) };
+    if let Some(nats) = &nats {
+        nats.client_of(&settings.namespace)?.check_format().await?;
+    }
+    let stores: Stores = match (database.or_configured(settings), &settings.redis, &nats) {
+        (Some(url), ..) => database::node_stores(&url).await?,
+        (None, Some(redis), _) => outbox::connect_redis(redis).await?.into(),
+        (None, None, Some(nats)) => nats.stores_with(settings.stores.clone())?.into(),
+        (None, None, None) => {
+            return Err(CommandFailure::usage(
+                "no store was given: set --database, or --redis (or REDIS_URL)",
+            ));
+        }
+    };
+    let (adopted, broker) = match &nats {
+        Some(nats) => (adopt(&settings.namespace, service, &stores, nats).await, "this NATS"),
+        None => (adopt(&settings.namespace, service, &stores, &InProcess::new()).await, "no broker"),
+    };
+    let replaced = adopted.map_err(|error| CommandFailure::failed(error.to_string()))?;
+    let store = stores.idempotency.name();
+    printer.data(&json!({ "service": service, "store": store, "replaced": replaced }), || {
+        let before = replaced.as_ref().map_or_else(String::new, |conflict| format!(": {conflict}"));
+        wrapped(&format!("the {store} store of {service} is paired with {broker}{before}"), 0, WIDTH)
+    });
+    Ok(Exit::Fine)
+}

@@ -1,0 +1,261 @@
+//! Compares the two records of a pairing, and changes them.
+use std::{mem, sync::Arc, time::Duration};
+
+use tokio::time::{Instant, sleep};
+use uuid::Uuid;
+
+use super::{SCOPE_SUFFIX, record::PairingRecord};
+use crate::{
+    backend::{
+        store::{InboxStore, StoreError, StoreErrorKind, VersionedRecord},
+        stores::Stores,
+        transport::{NodeIdentity, Transport},
+    },
+    config::profile::Profile,
+};
+
+/// The interval at which a running node reads each record.
+pub(crate) const CHECK_EVERY: Duration = Duration::from_secs(2);
+/// How long the nodes of another pairing have to show that they are running.
+pub(crate) const ANSWER_WAIT: Duration = Duration::from_secs(5);
+/// The interval at which the records are read during that wait.
+const LOOK_AGAIN: Duration = Duration::from_millis(250);
+/// The most writes that one [`PairingSides::settle`] loses to other nodes.
+const LOST_WRITES_MAX: usize = 16;
+
+const STORE: usize = 0;
+const BROKER: usize = 1;
+
+/// A service's store and its broker, as one node reaches them.
+pub(crate) struct PairingSides {
+    identity: NodeIdentity,
+    scope: String,
+    /// The store, and then the broker if there is one.
+    sides: Vec<Arc<dyn InboxStore>>,
+    names: [&'static str; 2],
+    /// The number of sides that must name the other one.
+    bound: usize,
+    is_guarded: bool,
+    /// True if an operator has confirmed the pairing.
+    pub(super) is_adopting: bool,
+}
+
+/// A store and a broker that belong together.
+#[derive(Clone, Copy)]
+pub(crate) struct Pair {
+    /// The ID of each side.
+    ids: [Uuid; 2],
+    /// Changes when the store loses its record.
+    pub(crate) store_created: u64,
+}
+
+/// The reason why [`PairingSides::settle`] has not paired the sides.
+pub(crate) enum Unpaired {
+    /// The store or the broker failed.
+    Failed(StoreError),
+    /// A side belongs to another pairing. The text names both, and the fix.
+    Rejected(String),
+}
+
+impl From<StoreError> for Unpaired {
+    fn from(error: StoreError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+/// The records as they were read.
+struct Found {
+    records: Vec<VersionedRecord<PairingRecord>>,
+    pair: Pair,
+    /// The sides that name another partner.
+    foreign: Vec<usize>,
+}
+
+impl PairingSides {
+    /// Returns `None` if the broker keeps no records. Unless `shares_work`, other nodes may have other stores.
+    pub(crate) fn new(
+        identity: &NodeIdentity,
+        stores: &Stores,
+        transport: &dyn Transport,
+        shares_work: bool,
+    ) -> Option<Self> {
+        let (NodeIdentity { namespace, service, .. }, capability) = (identity, transport.capability());
+        let broker = if capability.networked { Some(transport.pairing(namespace, service)?) } else { None };
+        Some(Self {
+            identity: identity.clone(),
+            scope: format!("{namespace}:{service}{SCOPE_SUFFIX}"),
+            names: [stores.idempotency.name(), capability.name],
+            bound: 1 + usize::from(broker.is_some() && shares_work && stores.idempotency.is_shared()),
+            is_guarded: broker.as_ref().is_some_and(|broker| broker.profile > Profile::Fast),
+            sides: [stores.inbox.clone()].into_iter().chain(broker.map(|broker| broker.records)).collect(),
+            is_adopting: false,
+        })
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.sides.len()
+    }
+
+    /// Makes each side name the other. If that replaces another pairing, it also returns a description of that.
+    ///
+    /// `known` is the pair under which the node has been running. `contested` is called before a wait for other nodes.
+    pub(crate) async fn settle(
+        &self,
+        known: Option<Pair>,
+        contested: impl Fn(String),
+    ) -> Result<(Pair, Option<String>), Unpaired> {
+        let mut replaced = None;
+        'rounds: for _ in 0..LOST_WRITES_MAX {
+            let mut found = self.read(known).await?;
+            if !found.foreign.is_empty() {
+                contested(self.describe(&found));
+                found = self.ask(found, known).await?;
+                replaced = self.may_replace(&found)?.or(replaced);
+            }
+            for (side, record) in found.records.iter_mut().enumerate() {
+                match self.write(side, record, found.pair).await {
+                    Err(error) if error.kind() == StoreErrorKind::Conflict => continue 'rounds,
+                    written => written?,
+                }
+            }
+            return Ok((found.pair, replaced));
+        }
+        Err(StoreError::conflict().into())
+    }
+
+    /// Returns `true` if a side is still as `pair` left it, and then answers a node that asks.
+    pub(crate) async fn check(&self, side: usize, pair: Pair) -> Result<bool, StoreError> {
+        let mut record = self.load(side).await?;
+        let PairingRecord { id, created_unix_ms, partner, .. } = record.value;
+        let is_intact = id == pair.ids[side]
+            && (side != STORE || created_unix_ms == pair.store_created)
+            && (side >= self.bound || partner == Some(pair.ids[1 - side]));
+        if is_intact {
+            self.write(side, &mut record, pair).await?;
+        }
+        Ok(is_intact)
+    }
+
+    /// Returns `true` if the store names the broker of `pair` now. It writes nothing.
+    pub(crate) async fn owns_store(&self, pair: Pair) -> bool {
+        self.load(STORE).await.is_ok_and(|record| record.value.partner == Some(pair.ids[BROKER]))
+    }
+
+    async fn load(&self, side: usize) -> Result<VersionedRecord<PairingRecord>, StoreError> {
+        match VersionedRecord::load(&self.sides[side], self.scope.clone()).await {
+            // An operator can replace a damaged record.
+            Err(error) if self.is_adopting && error.kind() == StoreErrorKind::Refused => {
+                self.sides[side].remove(&self.scope).await?;
+                Ok(VersionedRecord::empty(&self.sides[side], self.scope.clone()))
+            }
+            loaded => loaded,
+        }
+    }
+
+    /// Reads the records, and creates those that are missing.
+    async fn read(&self, known: Option<Pair>) -> Result<Found, StoreError> {
+        let (mut records, mut ids) = (Vec::new(), [Uuid::nil(); 2]);
+        // The broker comes first, so that a node which waits for it leaves the store alone.
+        for side in (0..self.count()).rev() {
+            // A side that lost its record gets its ID back, so that its backups stay valid.
+            let id = known.map_or_else(Uuid::now_v7, |known| known.ids[side]);
+            let mut record = self.load(side).await?;
+            record.update(|record| record.create(id)).await?;
+            ids[side] = record.value.id;
+            records.insert(0, record);
+        }
+        let is_foreign = |side: &usize| {
+            let is_own = |id| id == ids[1 - side] || known.is_some_and(|known| id == known.ids[1 - side]);
+            records[*side].value.partner.is_some_and(|partner| !is_own(partner))
+        };
+        let foreign = (0..self.bound).filter(is_foreign).collect();
+        let pair = Pair { ids, store_created: records[STORE].value.created_unix_ms };
+        Ok(Found { records, pair, foreign })
+    }
+
+    async fn write(
+        &self,
+        side: usize,
+        record: &mut VersionedRecord<PairingRecord>,
+        pair: Pair,
+    ) -> Result<(), StoreError> {
+        let (before, other) = (record.value.clone(), 1 - side);
+        if side < self.bound {
+            record.value.pair_with(pair.ids[other], self.names[other], &self.identity.node, self.is_guarded);
+        }
+        record.value.renew();
+        if record.value == before { Ok(()) } else { record.save().await }
+    }
+
+    /// Asks whether nodes of the other pairing are running, and fails if one answers.
+    ///
+    /// An answer does not end the wait. It may come from a node that is about to repair the side which lost its record.
+    async fn ask(&self, mut found: Found, known: Option<Pair>) -> Result<Found, Unpaired> {
+        let answers: Vec<_> = found.records.iter().map(|record| record.value.answers).collect();
+        for side in &found.foreign {
+            found.records[*side].update(|record| !mem::replace(&mut record.is_asked, true)).await?;
+        }
+        let deadline = Instant::now() + ANSWER_WAIT;
+        while !found.foreign.is_empty() && Instant::now() < deadline {
+            sleep(LOOK_AGAIN).await;
+            found = self.read(known).await?;
+        }
+        let answered =
+            found.foreign.iter().find(|side| found.records[**side].value.answers != answers[**side]);
+        let Some(side) = answered else { return Ok(found) };
+        let node = found.records[*side].value.node.escape_debug();
+        Err(self.rejection(
+            &found,
+            &format!(
+                "The node `{node}` of that pairing is running. Check NATS_URL, REDIS_URL and DATABASE_URL, or stop those nodes first"
+            ),
+        ))
+    }
+
+    /// Decides on a pairing none of whose nodes is running. Returns its description if an operator should know of the change.
+    fn may_replace(&self, found: &Found) -> Result<Option<String>, Unpaired> {
+        let foreign = || found.foreign.iter().map(|side| &found.records[*side].value);
+        if foreign().all(|record| record.partner == Some(Uuid::nil())) {
+            return Ok(None); // the service gets its first broker, or the conflict has ended
+        }
+        if self.is_adopting || !self.is_guarded && foreign().all(|record| !record.is_guarded) {
+            return Ok(Some(self.describe(found)));
+        }
+        let service = &self.identity.service;
+        Err(self.rejection(
+            found,
+            &format!(
+                "Under the profiles `ha` and `strict`, nodes do not change that. Check NATS_URL, REDIS_URL and DATABASE_URL, or \
+                 confirm the change with `convoke store adopt --service {service}`"
+            ),
+        ))
+    }
+
+    fn rejection(&self, found: &Found, reason: &str) -> Unpaired {
+        let (service, conflict) = (&self.identity.service, self.describe(found));
+        Unpaired::Rejected(format!(
+            "failed to pair the store and the broker of `{service}`: {conflict}. {reason}"
+        ))
+    }
+
+    fn describe(&self, found: &Found) -> String {
+        let conflict = |side: &usize| {
+            let (record, other) = (&found.records[*side].value, 1 - side);
+            format!(
+                "{} was last used with {}, and is now given {}",
+                label(*side, self.names[*side], record.id),
+                label(other, &record.partner_name, record.partner.unwrap_or_default()),
+                label(other, self.names[other], found.pair.ids[other]),
+            )
+        };
+        found.foreign.iter().map(conflict).collect::<Vec<_>>().join("; ")
+    }
+}
+
+/// Names a side by its backend and the random end of its ID.
+fn label(side: usize, name: &str, id: Uuid) -> String {
+    if id.is_nil() {
+        return "no broker".to_owned();
+    }
+    format!("the {} {} {:08x}", name.escape_debug(), ["store", "broker"][side], id.as_u128() & 0xffff_ffff)
+}

@@ -1,0 +1,214 @@
+//! Keeps a node from claiming keys and relaying the outbox unless its store and its broker belong together.
+use std::{fmt, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use tokio::{
+    sync::{Notify, watch},
+    task::JoinSet,
+    time::{Instant, sleep, timeout},
+};
+use tracing::{error, info, warn};
+
+use crate::{
+    backend::{
+        pairing::{ANSWER_WAIT, CHECK_EVERY, Pair, PairingSides, Unpaired},
+        store::{StoreError, StoreErrorKind},
+    },
+    base::{backoff::Backoff, sync::Mutex},
+    message::start_error::Error,
+    runtime::node::Dependency,
+};
+
+/// How long a starting node waits for the records. If a server is slower, the check continues in the background.
+const START_WAIT: Duration = Duration::from_secs(2);
+/// The pauses while the store or the broker is unavailable.
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+/// How long health shows that a pairing was replaced, or that the store was emptied.
+const SHOWN_FOR: Duration = Duration::from_hours(1);
+/// The name under which health lists the pairing.
+const NAME: &str = "store pairing";
+
+/// The state of a node's pairing.
+pub(crate) struct PairingGuard {
+    sides: PairingSides,
+    standing: watch::Sender<Standing>,
+    /// The pair under which the node has been running.
+    known: Mutex<Option<Pair>>,
+    /// Asks for the records to be compared now.
+    wanted: Notify,
+    incident: Mutex<Option<(Instant, String)>>,
+    /// For each side, the reason why its record is unusable although its server responds.
+    unusable: Mutex<[Option<String>; 2]>,
+}
+
+enum Standing {
+    /// The records were not read yet, and why.
+    Unchecked(String),
+    /// A side names another partner, whose nodes may be running.
+    Contested(String),
+    Paired,
+    /// The node must stop.
+    Rejected(String),
+}
+
+impl PairingGuard {
+    pub(crate) fn new(sides: PairingSides) -> Arc<Self> {
+        let standing = watch::Sender::new(Standing::Unchecked(unchecked(&"no response yet")));
+        Arc::new(Self {
+            sides,
+            standing,
+            known: Mutex::default(),
+            wanted: Notify::new(),
+            incident: Mutex::default(),
+            unusable: Mutex::default(),
+        })
+    }
+
+    /// Starts the task that keeps the pairing, and waits for its verdict unless a server is unavailable.
+    pub(crate) async fn start(self: &Arc<Self>) -> Result<JoinSet<()>, Error> {
+        let mut standing = self.standing.subscribe();
+        let task = JoinSet::from_iter([self.clone().run()]);
+        // After either timeout, the task decides later, and the node is not ready until then.
+        let _ = timeout(START_WAIT, standing.changed()).await;
+        let decided = standing.wait_for(|standing| !matches!(standing, Standing::Contested(_)));
+        let _ = timeout(ANSWER_WAIT + START_WAIT, decided).await;
+        self.failure().map_or(Ok(task), |text| Err(Error::start(text)))
+    }
+
+    async fn run(self: Arc<Self>) {
+        // Each side has a loop of its own, so that the node answers on one while the other hangs.
+        let checks = join_all((0..self.sides.count()).map(|side| self.keep_checking(side)));
+        tokio::select! {
+            biased;
+            () = self.keep_settling() => {}
+            _ = checks => {}
+        }
+    }
+
+    async fn keep_checking(&self, side: usize) {
+        loop {
+            sleep(CHECK_EVERY).await;
+            let Some(pair) = *self.known.lock() else { continue };
+            let checked = self.sides.check(side, pair).await;
+            if matches!(checked, Ok(false)) {
+                self.wanted.notify_one();
+            }
+            let lasts = |error: &StoreError| {
+                matches!(error.kind(), StoreErrorKind::Refused | StoreErrorKind::NewerFormat)
+            };
+            self.unusable.lock()[side] = checked.err().filter(lasts).map(|error| unchecked(&error));
+        }
+    }
+
+    /// Ends when the pairing is rejected.
+    async fn keep_settling(&self) {
+        let mut backoff = RETRY_BACKOFF;
+        let contested = |conflict: String| {
+            info!(conflict, "found another pairing of store and broker; waiting for its nodes to answer");
+            self.standing.send_replace(Standing::Contested(conflict));
+        };
+        loop {
+            let known = *self.known.lock();
+            match self.sides.settle(known, &contested).await {
+                Ok((pair, replaced)) => {
+                    self.report(
+                        replaced,
+                        known.is_some_and(|known| known.store_created != pair.store_created),
+                    );
+                    *self.known.lock() = Some(pair);
+                    self.standing.send_replace(Standing::Paired);
+                    backoff.reset();
+                    self.wanted.notified().await;
+                }
+                Err(Unpaired::Failed(error)) => {
+                    self.standing.send_modify(|standing| {
+                        if let Standing::Unchecked(problem) = standing {
+                            *problem = unchecked(&error);
+                        }
+                    });
+                    let _ = timeout(backoff.next_pause(), self.wanted.notified()).await; // either ends the pause
+                }
+                Err(Unpaired::Rejected(problem)) => {
+                    error!(problem, "the store and the broker do not belong together; the node must stop");
+                    self.standing.send_replace(Standing::Rejected(problem));
+                    return;
+                }
+            }
+        }
+    }
+
+    fn report(&self, replaced: Option<String>, is_emptied: bool) {
+        let problem = if let Some(conflict) = replaced {
+            warn!(conflict, "took over from another pairing of store and broker; old keys may run again");
+            format!("took over from another pairing, so old keys may run again: {conflict}")
+        } else if is_emptied {
+            const EMPTIED: &str =
+                "the store was emptied or replaced; old keys run again, and unpublished messages are lost";
+            error!("{EMPTIED}");
+            EMPTIED.to_owned()
+        } else {
+            return;
+        };
+        *self.incident.lock() = Some((Instant::now(), problem));
+    }
+
+    pub(crate) fn is_paired(&self) -> bool {
+        matches!(*self.standing.borrow(), Standing::Paired)
+    }
+
+    pub(crate) fn is_unchecked(&self) -> bool {
+        matches!(*self.standing.borrow(), Standing::Unchecked(_))
+    }
+
+    /// Like [`is_paired`](Self::is_paired), but reads the store, because the node may have been paused since its last check.
+    pub(crate) async fn is_paired_now(&self) -> bool {
+        let Some(pair) = *self.known.lock() else { return false };
+        self.sides.owns_store(pair).await
+    }
+
+    /// Fails unless the sides are paired. If that is not known yet, it waits for one more check.
+    pub(crate) async fn admit(&self) -> Result<(), StoreError> {
+        let mut standing = self.standing.subscribe();
+        if self.is_unchecked() {
+            self.wanted.notify_one();
+            let _ = standing.changed().await; // the sender lives in self
+        }
+        self.problem().map_or(Ok(()), |problem| Err(StoreError::unavailable(problem)))
+    }
+
+    /// The problem that must stop the node.
+    pub(crate) fn failure(&self) -> Option<String> {
+        let Standing::Rejected(problem) = &*self.standing.borrow() else { return None };
+        Some(problem.clone())
+    }
+
+    fn problem(&self) -> Option<String> {
+        match &*self.standing.borrow() {
+            Standing::Paired => None,
+            Standing::Unchecked(problem) | Standing::Contested(problem) | Standing::Rejected(problem) => {
+                Some(problem.clone())
+            }
+        }
+    }
+
+    /// `is_explained`: health already lists a problem of the store or the broker.
+    pub(crate) fn dependency(&self, needs_stores: bool, is_explained: bool) -> Option<Dependency> {
+        let is_unchecked = self.is_unchecked();
+        if let Some(problem) = self.problem().filter(|_| !(is_unchecked && is_explained)) {
+            let failed = self.failure().is_some();
+            return Some(Dependency {
+                failed,
+                ..Dependency::new(NAME, needs_stores || !is_unchecked, Some(problem))
+            });
+        }
+        if let Some(problem) = self.unusable.lock().iter().flatten().next().filter(|_| !is_explained) {
+            return Some(Dependency::new(NAME, false, Some(problem.clone())));
+        }
+        let (_, problem) = self.incident.lock().clone().filter(|(at, _)| at.elapsed() < SHOWN_FOR)?;
+        Some(Dependency { past: true, ..Dependency::new(NAME, false, Some(problem)) })
+    }
+}
+
+fn unchecked(cause: &dyn fmt::Display) -> String {
+    format!("failed to check that the store belongs to this broker: {cause}")
+}
