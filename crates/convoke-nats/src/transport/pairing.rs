@@ -41,7 +41,14 @@ impl PairingRecord {
         if self.is_of_node && !self.server.health.was_ready() {
             return Err(StoreError::unavailable("the streams of NATS are not checked yet"));
         }
-        let latest = self.records.latest(&self.subject).await.map_err(StoreError::unavailable)?;
+        let latest = self.records.latest(&self.subject).await.map_err(|error| {
+            let fix = if self.is_of_node {
+                ""
+            } else {
+                "; if this NATS is new, start a node once to create its streams"
+            };
+            StoreError::unavailable(format!("failed to read the pairing in NATS ({error}){fix}"))
+        })?;
         Ok(latest.unwrap_or(NodeRecord { revision: 0, content: Bytes::new() }))
     }
 

@@ -68,7 +68,8 @@ async fn left_in_nats(server: &NatsServer) -> String {
             let last = stream.get_last_raw_message_by_subject(&subject).await.expect("the message");
             lines.insert(format!("stream {name} holds {}", masked(subject.as_bytes())));
             // a checkpoint begins with the run that wrote it, and the number of its writes
-            let head = if subject.contains("_INBOX.") { 25.min(last.payload.len()) } else { 0 };
+            let has_head = subject.contains("_INBOX.") || subject.ends_with("=40pairing");
+            let head = if has_head { 25.min(last.payload.len()) } else { 0 };
             lines.insert(format!(
                 "record {} = {}{}",
                 masked(subject.as_bytes()),
