@@ -10,7 +10,8 @@ use sqlx::{Pool, SqlSafeStr as _};
 use tokio::time::timeout;
 
 use crate::{
-    Config, Error, Stores, database::SqlDatabase, error::no_response, stores::SqlStoresInner, url::check_pool,
+    Config, Error, Stores, database::SqlDatabase, error::no_response, sqlite_file::SqliteFile,
+    stores::SqlStoresInner, url::check_pool,
 };
 
 /// The version of the tables that this library reads and writes. A release raises it when it stops using something that a later
@@ -37,6 +38,14 @@ pub(crate) struct Server {
     /// True if the default isolation level is `REPEATABLE READ` or `SERIALIZABLE`. A transaction then cannot update a row that
     /// was updated after its first statement.
     pub(crate) has_snapshots: bool,
+    /// True if a pooler lends its sessions for one transaction at a time.
+    #[cfg_attr(
+        not(any(feature = "postgres", feature = "sqlite")),
+        expect(dead_code, reason = "only a `Database` reads it")
+    )]
+    pub(crate) is_pooled: bool,
+    /// `None` unless the database is a SQLite file.
+    pub(crate) file: Option<SqliteFile>,
 }
 
 impl<D: SqlDatabase> Stores<D> {

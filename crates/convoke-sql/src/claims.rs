@@ -184,6 +184,10 @@ impl<D: SqlDatabase> IdempotencyStore for Stores<D> {
     fn findings(&self, profile: Profile) -> BoxFuture<'_, Vec<Finding>> {
         Box::pin(self.findings_for(profile))
     }
+
+    fn flush(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.flush_file())
+    }
 }
 
 impl<D: SqlDatabase> Stores<D> {

@@ -2,7 +2,7 @@
 use std::{sync::Weak, time::Duration};
 
 use tokio::time::{MissedTickBehavior, interval};
-use tracing::debug;
+use tracing::{debug, warn};
 
 use crate::{
     Stores,
@@ -49,6 +49,10 @@ pub(crate) async fn remove_expired<D: SqlDatabase>(stores: Weak<SqlStoresInner<D
         ticks.tick().await;
         let Some(inner) = stores.upgrade() else { return };
         let stores = Stores { inner };
+        if let Err(error) = stores.look_at_file() {
+            warn!(%error, "failed to find the database");
+            continue;
+        }
         if let Err(error) = stores.read_oldest_version().await {
             debug!(%error, "failed to read the version of the tables");
         }

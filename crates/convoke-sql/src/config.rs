@@ -24,11 +24,19 @@ pub struct Config {
     /// does not see the rows of the handlers before yours, so an update that is based on its reads can overwrite theirs.
     #[doc(alias = "group commit")]
     pub share_commits: bool,
+    /// True if a `Database` has created the pool, and not the application.
+    pub(crate) owns_pool: bool,
 }
 
 impl Default for Config {
     fn default() -> Self {
-        Self { connections_max: 22, profile: Profile::Fast, accept: Vec::new(), share_commits: false }
+        Self {
+            connections_max: 22,
+            profile: Profile::Fast,
+            accept: Vec::new(),
+            share_commits: false,
+            owns_pool: false,
+        }
     }
 }
 

@@ -29,10 +29,26 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 /// How long a lane stays guarded after a call was slow or failed.
 const GUARDED_FOR: Duration = Duration::from_secs(5);
+/// The pause before the next look for a connection that is in use.
+const IN_USE_PAUSE: Duration = Duration::from_millis(2);
 
 /// The time until which a call of the stores waits for a connection.
 pub(crate) fn queue_deadline<D: SqlDatabase>() -> Instant {
     Instant::now() + D::ANSWER_TIMEOUT
+}
+
+/// Closes as many connections as a pool has, each once it is idle. Unlike after `Pool::close`, the pool can open new ones.
+pub(crate) async fn close_connections<D: SqlDatabase>(pool: &Pool<D>) {
+    let mut open = pool.size();
+    while open > 0 && pool.size() > 0 {
+        match pool.try_acquire() {
+            Some(connection) => {
+                let _ = connection.close().await; // it is gone in any case
+                open -= 1;
+            }
+            None => sleep(IN_USE_PAUSE).await,
+        }
+    }
 }
 
 /// What a call does to the database.
@@ -208,6 +224,12 @@ impl<D: SqlDatabase> Lane<D> {
             let Some(connection) = self.0.pool.try_acquire() else { return };
             drop(connection.detach());
         }
+    }
+
+    /// Closes the lane's connections, after the calls that are already queued for one.
+    pub(crate) async fn close_connections(&self) {
+        let _turn = self.0.turns.take().await;
+        close_connections(&self.0.pool).await;
     }
 
     async fn back_off(&self, problem: String, _turn: Turn) {

@@ -48,6 +48,7 @@ mod renewal;
 mod session;
 mod shared_transaction;
 mod shared_writes;
+mod sqlite_file;
 mod statement;
 mod step;
 mod stores;

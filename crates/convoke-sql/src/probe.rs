@@ -17,6 +17,7 @@ use crate::{
     database::{Durability, SqlDatabase, SqlValue},
     error::{outdated, unavailable},
     lane::Access,
+    sqlite_file::SqliteFile,
     statement::Statement,
 };
 
@@ -71,7 +72,8 @@ impl<D: SqlDatabase> Stores<D> {
 
     /// Waits until the database has passed its checks. No statement may run before, because a pooler could mix statements up.
     pub(crate) async fn checked(&self) -> Result<(), sqlx::Error> {
-        if self.inner.server.get().is_some() {
+        if let Some(server) = self.inner.server.get() {
+            server.file.as_ref().map_or(Ok(()), SqliteFile::check)?;
             return self.inner.probe.check_schema().map_err(outdated);
         }
         let problem = Box::pin(within::<D, _>(async { Ok(self.problem().await) })).await?;
@@ -124,6 +126,7 @@ impl<D: SqlDatabase> Stores<D> {
     }
 
     async fn write_probe(&self) -> Result<(), sqlx::Error> {
+        self.look_at_file()?;
         self.read_oldest_version().await?;
         self.inner.probe.check_schema().map_err(outdated)?;
         let values = [SqlValue::Bytes(self.inner.probe.row.as_bytes()), SqlValue::millis(RETENTION)];

@@ -82,6 +82,13 @@ pub trait IdempotencyStore: Send + Sync + 'static {
         let _ = profile;
         Box::pin(async { Vec::new() })
     }
+    /// Makes the store's files complete, so that they can be copied or replaced. A node calls it last in a graceful shutdown.
+    ///
+    /// The store must stay usable, because other nodes and the application may share it. If your store wraps another one,
+    /// forward this method too.
+    fn flush(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
 }
 
 /// Stores small versioned records: checkpoints, workflow steps and event waiters. A record is always replaced

@@ -163,6 +163,7 @@ pub struct Node {
     inner: Arc<NodeInner>,
     _relaying: Option<RelayTask>,
     _pairing: JoinSet<()>,
+    relaying: Option<RelayTask>,
     singletons: JoinSet<()>,
     schedules: JoinSet<()>,
     projections: JoinSet<()>,
@@ -177,6 +178,12 @@ impl Node {
             inner,
             _relaying,
             _pairing: pairing,
+    pub(crate) fn new(inner: Arc<NodeInner>) -> Self {
+        let relaying = RelayTask::start(&inner);
+        let projections = Projections::start(&inner);
+        Self {
+            inner,
+            relaying,
             singletons: JoinSet::new(),
             schedules: JoinSet::new(),
             projections,
@@ -291,6 +298,7 @@ impl Node {
     /// - It finishes or requeues in-flight messages.
     /// - It publishes the messages in the outbox.
     /// - It closes its connection and leaves the cluster.
+    /// - It moves SQLite's write-ahead log into the database file.
     ///
     /// Handlers that are still running can call this node's other handlers through their context, even if no
     /// other node has them.
@@ -335,7 +343,11 @@ impl Node {
                 leading.leave(closed).await;
             }
         };
-        futures_util::future::join(self.inner.transport.close(closed), left).await;
+        self.relaying = None; // its sweeps would write again
+        let flushed = timeout_at(closed.max(deadline), inner.stores.idempotency.flush());
+        if futures_util::future::join3(inner.transport.close(closed), left, flushed).await.2.is_err() {
+            warn!(node = self.id(), "failed to flush the store in time; raise `leave_timeout`");
+        }
         self.stopped = true; // not before: a stop that is cut short is a drop
         let LeaveReport { finished, handed_back, lost, waiting } = report;
         let node = self.id();

@@ -170,7 +170,7 @@ async fn stores<D: SqlDatabase>(pool: Pool<D>, config: Config) -> Result<Stores<
     let create: BoxFuture<'_, _> = Box::pin(Stores::migrate(&pool));
     let created = timeout(TABLES_TIMEOUT, create).await;
     created.map_err(|_| Error::of("failed to create Convoke's tables", no_response::<D>()))??;
-    Stores::connect_with(&pool, config).await
+    Stores::connect_with(&pool, Config { owns_pool: true, ..config }).await
 }
 
 fn with_types<D: SqlDatabase>(app: App, stores: &Stores<D>) -> App {

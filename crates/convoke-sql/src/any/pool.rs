@@ -44,5 +44,27 @@ pub(super) fn sqlite(url: &str, size: u32) -> Result<Pool<sqlx::Sqlite>, Error> 
     if let Some(folder) = file.parent().filter(|folder| !folder.as_os_str().is_empty() && !folder.is_dir()) {
         return Err(Error::refused(format!("the folder {folder:?} of the SQLite database does not exist")));
     }
+    if has_foreign_log(file).unwrap_or(false) {
+        return Err(Error::refused(format!(
+            "the SQLite database {file:?} was replaced, and the write-ahead log of the old one would corrupt it: if you have \
+             restored a backup, delete the -wal and -shm files next to it"
+        )));
+    }
     Ok(lazy(options.create_if_missing(true).journal_mode(SqliteJournalMode::Wal), size))
+}
+
+/// Returns `true` if a write-ahead log has pages although the file is not in WAL mode, as a backup by `VACUUM INTO` is not.
+#[cfg(feature = "sqlite")]
+fn has_foreign_log(file: &std::path::Path) -> std::io::Result<bool> {
+    use std::{fs, io::Read as _, mem::ManuallyDrop};
+
+    let mut log = fs::canonicalize(file)?.into_os_string();
+    log.push("-wal");
+    if fs::metadata(log)?.len() == 0 {
+        return Ok(false);
+    }
+    // Closing the file would release the locks of this process's other connections to it.
+    let (mut file, mut header) = (ManuallyDrop::new(fs::File::open(file)?), [0; 20]);
+    file.read_exact(&mut header)?;
+    Ok(header[18..] == [1, 1]) // the versions for writing and reading, which are 2 in WAL mode
 }

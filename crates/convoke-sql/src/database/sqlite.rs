@@ -6,7 +6,13 @@ use sqlx::{
 };
 
 use super::*;
-use crate::check::{Server, examine_tables};
+use crate::{
+    check::{Server, examine_tables},
+    sqlite_file::SqliteFile,
+};
+
+/// The absolute path of the database, which is empty if it is in memory.
+const FILE: &str = "SELECT file FROM pragma_database_list WHERE name = 'main'";
 
 impl SqlDatabase for Sqlite {
     const DIALECT: Dialect = Dialect {
@@ -53,7 +59,9 @@ impl SqlDatabase for Sqlite {
             let version: String = query_scalar("SELECT sqlite_version()").fetch_one(&mut *connection).await?;
             let version = Finding::fine(Self::LABEL, format!("version {version}"));
             let findings = vec![version, examine_tables::<Self>(&mut connection).await?];
-            Ok(Examined { findings, server: Server::default() })
+            let path: String = query_scalar(FILE).fetch_one(&mut *connection).await?;
+            let file = (!path.is_empty()).then(|| SqliteFile::new(path));
+            Ok(Examined { findings, server: Server { file, ..Server::default() } })
         })
     }
 

@@ -58,6 +58,9 @@ impl<H: Hooks> IdempotencyStore for Hooked<dyn IdempotencyStore, H> {
     fn look<'a>(&'a self, key: &'a ClaimKey) -> Call<'a, ClaimStatus> {
         Box::pin(self.hooks.store(lazy(move || self.inner.look(key))))
     }
+    fn flush(&self) -> BoxFuture<'_, ()> {
+        self.inner.flush()
+    }
     fn ping(&self) -> Call<'_, ()> {
         Box::pin(self.hooks.store(lazy(|| self.inner.ping())))
     }

@@ -120,6 +120,9 @@ impl IdempotencyStore for OutsideStores {
     fn look<'a>(&'a self, key: &'a ClaimKey) -> BoxFuture<'a, Result<ClaimStatus, StoreError>> {
         Box::pin(self.life.try_call("look", None, self.inner.idempotency.look(key)))
     }
+    fn flush(&self) -> BoxFuture<'_, ()> {
+        self.inner.idempotency.flush()
+    }
     fn ping(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(self.life.try_call("ping", None, self.inner.idempotency.ping()))
     }

@@ -1,5 +1,5 @@
 //! Programs with a database or a cluster.
-use std::process::Child;
+use std::{fs, process::Child};
 
 use axum::{Router, routing::post};
 use convoke::{
@@ -10,7 +10,7 @@ use convoke::{
     http::command as route,
     sql::{
         AnyTx, Migration, Tx,
-        sqlx::{PgPool, Postgres, query, query_scalar},
+        sqlx::{AssertSqlSafe, Connection as _, PgPool, Postgres, SqliteConnection, query, query_scalar},
     },
 };
 use convoke_testing::{eventually, servers::PostgresServer};
@@ -85,6 +85,46 @@ async fn a_program_keeps_its_rows_in_sqlite_without_any_variable() {
     let folder = tempfile::tempdir().expect("a folder");
     assert_eq!(added(&Running::wait_for(spawn(&folder, &[])), 2).await, 2);
     assert_eq!(added(&Running::wait_for(spawn(&folder, &[("DATABASE_URL", "")])), 3).await, 5);
+}
+
+/// Starts a program, adds 2, makes `backup.db` as the manual says, and adds 3.
+async fn backed_up(folder: &tempfile::TempDir) -> Running {
+    let (program, path) = (Running::wait_for(spawn(folder, &[])), folder.path().display());
+    assert_eq!(added(&program, 2).await, 2);
+    let mut connection =
+        SqliteConnection::connect(&format!("sqlite://{path}/counter.db")).await.expect("it opens");
+    let backup = query(AssertSqlSafe(format!("VACUUM INTO '{path}/backup.db'")));
+    backup.execute(&mut connection).await.expect("a backup");
+    connection.close().await.expect("it closes");
+    assert_eq!(added(&program, 3).await, 5);
+    program
+}
+
+#[tokio::test]
+async fn a_stopped_program_leaves_one_sqlite_file_that_can_be_moved_or_restored() {
+    let [folder, elsewhere] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+    backed_up(&folder).await.stop();
+    assert_eq!(folder.path().read_dir().expect("it can be read").count(), 2, "the file and its backup");
+    let file = folder.path().join("counter.db");
+    fs::copy(&file, elsewhere.path().join("counter.db")).expect("a copy");
+    assert_eq!(added(&Running::wait_for(spawn(&elsewhere, &[])), 10).await, 15);
+    fs::copy(folder.path().join("backup.db"), file).expect("it is restored");
+    assert_eq!(added(&Running::wait_for(spawn(&folder, &[])), 10).await, 12);
+}
+
+#[tokio::test]
+async fn a_backup_that_is_restored_after_a_crash_is_refused_until_the_old_log_is_deleted() {
+    let folder = tempfile::tempdir().expect("a folder");
+    drop(backed_up(&folder).await);
+    let file = folder.path().join("counter.db");
+    fs::copy(folder.path().join("backup.db"), &file).expect("it is restored");
+    let url = format!("sqlite://{}", file.display());
+    let error = convoke::sql::Database::connect(&url).await.expect_err("the log is not the backup's");
+    assert!(error.to_string().contains("delete the -wal and -shm files"), "{error}");
+    for name in ["counter.db-wal", "counter.db-shm"] {
+        fs::remove_file(folder.path().join(name)).expect("the crash has left it");
+    }
+    assert_eq!(added(&Running::wait_for(spawn(&folder, &[])), 10).await, 12);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,3 +1,4 @@
+mod file;
 mod together;
 
 use std::time::Duration;

@@ -58,6 +58,8 @@ pub(super) async fn examine(pool: &PgPool, config: &Config) -> Result<Examined, 
     let server = Server {
         schema: settings.try_get::<Option<String>, _>("schema")?.map(Into::into),
         has_snapshots: !isolation.starts_with("read "),
+        is_pooled: pooling != Pooling::None,
+        file: None,
     };
     let mut findings = vec![judge_version(&settings)?];
     findings.extend(judge_durability(&settings, config.profile)?);
