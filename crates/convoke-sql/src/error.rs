@@ -150,6 +150,20 @@ pub(crate) fn is_outage(error: &(dyn std::error::Error + 'static)) -> bool {
     })
 }
 
+/// Returns `true` if Postgres rejected a prepared statement because the columns of its result have changed.
+pub(crate) fn is_stale_statement(error: &(dyn std::error::Error + 'static)) -> bool {
+    error.downcast_ref().and_then(sqlx::Error::as_database_error).is_some_and(|error| {
+        // The code stands for any unsupported feature, and the message may be translated.
+        #[cfg(feature = "postgres")]
+        if let Some(error) = error.try_downcast_ref::<sqlx::postgres::PgDatabaseError>()
+            && error.routine() != Some("RevalidateCachedQuery")
+        {
+            return false;
+        }
+        error.code().as_deref() == Some("0A000")
+    })
+}
+
 /// The database's code for the error, or an empty string.
 pub(crate) fn code_of(error: &sqlx::Error) -> Cow<'_, str> {
     error.as_database_error().and_then(|error| error.code()).unwrap_or_default()

@@ -26,7 +26,7 @@ use crate::{
     Stores,
     connection::LaneConnection,
     database::SqlDatabase,
-    error::{code_of, describe, ends_connection, is_outage, store_error},
+    error::{code_of, describe, ends_connection, is_outage, is_stale_statement, store_error},
 };
 
 /// How long a handler's transaction may stay open after the handler's deadline.
@@ -180,6 +180,16 @@ impl<D: SqlDatabase> OpenTransaction for HandlerTransaction<D> {
     fn last_statement<'a>(&'a self, cx: &'a Context) -> BoxFuture<'a, Result<Option<i64>, StoreError>> {
         Box::pin(self.stores.last_statement(self.session, cx))
     }
+
+    /// The idle connections have the same statements, so they are closed too. A pooler keeps prepared statements in its own
+    /// session, which it closes because this client leaves in a transaction.
+    fn discard_if_stale(&self, error: &(dyn std::error::Error + 'static)) -> bool {
+        let is_stale = is_stale_statement(error);
+        if is_stale && let TransactionStage::Ready(connection) = &mut *self.stage.lock() {
+            connection.discard(error.to_string());
+        }
+        is_stale
+    }
 }
 
 impl<D: SqlDatabase> Extract for Tx<D> {
@@ -211,7 +221,9 @@ impl<D: SqlDatabase> Stores<D> {
     pub async fn begin(&self, cx: &Context) -> Result<Tx<D>, StoreError> {
         if let Some(lent) = cx.lent_transaction() {
             cx.recognize_outages(is_outage);
-            return HandlerTransaction::borrow(lent, self);
+            let tx = HandlerTransaction::borrow(lent, self)?;
+            cx.recognize_stale_statements(Arc::downgrade(&tx.handed_over) as _);
+            return Ok(tx);
         }
         let (mut transaction, session) = self.begin_for(cx).await?;
         transaction.stopwatch = self.inner.shared_transactions.stopwatch(cx);
@@ -226,6 +238,7 @@ impl<D: SqlDatabase> Stores<D> {
         cx.commit_with(Arc::clone(&handed_over))?;
         cx.watch_transaction(Arc::downgrade(&handed_over) as _);
         cx.recognize_outages(is_outage);
+        cx.recognize_stale_statements(Arc::downgrade(&handed_over) as _);
         Ok(Tx { transaction: Some(transaction), handed_over })
     }
 

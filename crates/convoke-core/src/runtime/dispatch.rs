@@ -32,7 +32,7 @@ use crate::{
         registry::RegisteredHandler,
     },
     message::{
-        Message, MessageKind,
+        Kind as _, Message, MessageKind,
         codec::{Codec, CodecError, Limits},
         error::DeliveryError,
         payload::{AnswerBody, MessageBody, Payload},
@@ -144,6 +144,8 @@ pub(crate) struct HandlerEndpoint {
     has_behaviors: bool,
     /// True if a run may have to be repeated because another writer was faster.
     writes: bool,
+    /// True for a query that could take a transaction, until a run shows that it takes none.
+    may_take_transaction: AtomicBool,
     /// True if a run of it has staged something that went to the outbox.
     stages: AtomicBool,
     read: Box<dyn ReadMessage>,
@@ -163,6 +165,7 @@ impl HandlerEndpoint {
         writes: bool,
     ) -> Self {
         let RegisteredHandler { info, read, run, direct, handler } = registered;
+        let may_take_transaction = AtomicBool::new(writes && info.kind == MessageKind::Query);
         let writes = writes && info.kind == MessageKind::Command;
         let concurrency = info.options.concurrency.unwrap_or(config.concurrency).max(1);
         let limits = SharedLimits::of(&info).map(Box::new);
@@ -183,6 +186,7 @@ impl HandlerEndpoint {
             turnstile: tokio::sync::Mutex::default(),
             has_behaviors: !wraps.is_empty(),
             writes,
+            may_take_transaction,
             stages: AtomicBool::new(false),
             link: pipeline(wraps, run),
             info,
@@ -223,9 +227,17 @@ impl HandlerEndpoint {
             || self.info.read.reads.is_some_and(|name| node.projections.is_being_built(name))
     }
 
+    /// Returns `true` if a run may have to be repeated.
+    fn may_rerun(&self) -> bool {
+        self.writes || self.may_take_transaction.load(Ordering::Relaxed)
+    }
+
     /// Notes that a run staged something that goes to the outbox.
     pub(crate) fn note_staged(&self) {
         self.stages.store(true, Ordering::Relaxed);
+        if self.info.kind == MessageKind::Query {
+            self.may_take_transaction.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Returns `true` if later messages of a key wait behind its dead letter.
@@ -249,7 +261,7 @@ impl HandlerEndpoint {
     /// The typed way in, for a message of this handler.
     pub(crate) fn direct<M: Message>(&self) -> Option<Direct<M>> {
         match self.direct.downcast_ref() {
-            Some(_) if !self.is_simple => None,
+            Some(_) if !self.is_simple || (M::Kind::KIND == MessageKind::Query && self.may_rerun()) => None,
             Some(_) if self.has_behaviors => Some(typed::through_behaviors::<M>),
             direct => direct.copied(),
         }

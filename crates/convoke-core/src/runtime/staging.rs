@@ -1,5 +1,5 @@
 //! Messages and writes that a handler stages: they leave with its outcome, or not at all.
-use std::{error::Error, iter::successors, time::SystemTime};
+use std::{error::Error, fmt, iter::successors, sync::Weak, time::SystemTime};
 
 use crate::{
     backend::{
@@ -8,6 +8,7 @@ use crate::{
         transport::{Outgoing, PARTITION_UNKEYED},
     },
     message::{Invalid, error::DeliveryError, outcome::Fault},
+    workflow::OpenTransaction,
 };
 
 /// The messages that wait for the outcome.
@@ -19,6 +20,8 @@ pub(crate) struct StagedMessages {
     pub(crate) problem: Option<String>,
     /// Recognizes the errors with which the handler's transaction reports an outage of the store.
     pub(crate) is_outage: Option<OutageTest>,
+    /// The transaction whose prepared statements may be outdated.
+    pub(crate) transaction: Option<Weak<dyn OpenTransaction>>,
 }
 
 pub(crate) type OutageTest = fn(&(dyn Error + 'static)) -> bool;
@@ -35,14 +38,23 @@ impl StagedMessages {
     pub(crate) fn discard(self, failed: DeliveryError) -> DeliveryError {
         match (self.is_outage, failed) {
             (Some(is_outage), DeliveryError::Faulted(fault)) if !fault.is_poison() => {
-                let first: &(dyn Error + 'static) = fault.source();
-                if successors(Some(first), |&error| error.source()).take(CAUSES_MAX).any(is_outage) {
+                if causes(&fault).any(is_outage) {
                     return DeliveryError::Faulted(Fault::new(StoreError::unavailable(fault.to_string())));
                 }
-                DeliveryError::Faulted(fault)
+                DeliveryError::Faulted(self.mark_if_stale(fault))
             }
             (_, failed) => failed,
         }
+    }
+
+    /// Turns the fault of an outdated prepared statement into a [`StaleStatement`].
+    pub(crate) fn mark_if_stale(&self, fault: Fault) -> Fault {
+        let Some(transaction) = self.transaction.as_ref().and_then(Weak::upgrade) else { return fault };
+        let Some(cause) = causes(&fault).find(|&cause| transaction.discard_if_stale(cause)) else {
+            return fault;
+        };
+        let stale = Fault::new(StoreError::unavailable(StaleStatement(cause.to_string())));
+        fault.step().into_iter().fold(stale, Fault::of_step)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -59,6 +71,25 @@ impl StagedMessages {
         }
     }
 }
+
+fn causes(fault: &Fault) -> impl Iterator<Item = &(dyn Error + 'static)> {
+    let first: &(dyn Error + 'static) = fault.source();
+    successors(Some(first), |&error| error.source()).take(CAUSES_MAX)
+}
+
+/// A migration has changed the result of a statement that a handler's connection had prepared.
+///
+/// It is the source of an unavailable store, so that a stored message keeps its attempts. A request treats it as a conflict.
+#[derive(Debug)]
+pub(crate) struct StaleStatement(String);
+
+impl fmt::Display for StaleStatement {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "a table has changed since a statement was prepared: {}", self.0)
+    }
+}
+
+impl Error for StaleStatement {}
 
 /// A message that waits for the outcome.
 #[derive(Debug)]

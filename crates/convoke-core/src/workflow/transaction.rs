@@ -63,6 +63,10 @@ pub trait OpenTransaction: Send + Sync {
     fn is_used(&self) -> bool;
     /// Returns a value that changes with each statement in the transaction, or `None` if the database does not show that.
     fn last_statement<'a>(&'a self, cx: &'a Context) -> BoxFuture<'a, Result<Option<i64>, StoreError>>;
+    /// Returns `true` if the error is that of an outdated prepared statement, and then discards the connections that have it.
+    fn discard_if_stale(&self, _error: &(dyn std::error::Error + 'static)) -> bool {
+        false
+    }
 }
 
 /// A transaction of the handler, or of the named step.
@@ -183,7 +187,7 @@ where
         value.map_err(|error| Fault::new(NoAnswer { step: name.to_owned(), source: error.into() }))
     };
     let (value, staged) = cx.staging_apart(name, work).await;
-    let value = value?;
+    let value = value.map_err(|fault| staged.mark_if_stale(fault))?;
     commit(step, StoredStep::new(name, &value)?, staged).await?;
     Ok(value)
 }

@@ -1,5 +1,5 @@
 //! Messages that a handler stages: they leave with its outcome.
-use std::fmt;
+use std::{fmt, sync::Weak};
 
 use uuid::Uuid;
 
@@ -8,6 +8,7 @@ use crate::{
     backend::{store::ClaimKey, transport::Outgoing},
     message::{Invalid, Message, MessageKind, envelope::Envelope},
     runtime::staging::{StagedDue, StagedItem},
+    workflow::OpenTransaction,
 };
 
 /// The most messages that one attempt may stage, unless `outbox_max` is higher.
@@ -92,6 +93,12 @@ impl Context {
     #[doc(hidden)]
     pub fn recognize_outages(&self, is_outage: fn(&(dyn std::error::Error + 'static)) -> bool) {
         self.staged().is_outage = Some(is_outage);
+    }
+
+    /// Lets this attempt's transaction recognize a prepared statement that a migration has outdated. The handler then runs again.
+    #[doc(hidden)]
+    pub fn recognize_stale_statements(&self, transaction: Weak<dyn OpenTransaction>) {
+        self.staged().transaction = Some(transaction);
     }
 
     pub(super) fn stage<M: Message>(&self, message: M, due: StagedDue) -> StagedMessage<'_> {

@@ -1,4 +1,7 @@
-use std::{ops::Deref, sync::Arc};
+use std::{
+    ops::Deref,
+    sync::{Arc, atomic::Ordering},
+};
 
 use futures_util::FutureExt;
 use tokio::time::Instant;
@@ -85,7 +88,7 @@ impl EndpointServer {
             Box::pin(endpoint.wait_until_fresh(node, deadline)).await?;
         }
         let cx = Context::new(self.clone(), incoming.envelope, endpoint.deadline(Some(deadline)));
-        if endpoint.writes {
+        if endpoint.may_rerun() {
             return Box::pin(self.serve_writing(body, cx)).await;
         }
         answered(endpoint.run(node, Delivery { body, cx: Arc::new(cx) }).await, false)
@@ -104,7 +107,12 @@ impl EndpointServer {
                 Err(failed) if failed.is_conflict() && conflicts.allow_rerun() => {}
                 Err(failed) if conflicts.runs() > 1 => return Err(failed.after_a_run()),
                 Err(failed) => return Err(failed.after_attempts(cx.attempt())),
-                delivered => return answered(delivered, false),
+                delivered => {
+                    if !self.endpoint.writes && !cx.has_staged() {
+                        self.endpoint.may_take_transaction.store(false, Ordering::Relaxed);
+                    }
+                    return answered(delivered, false);
+                }
             }
         }
     }

@@ -10,7 +10,10 @@ use crate::{
         store::{StoreError, StoreErrorKind},
     },
     message::{error::DeliveryError, outcome::Fault},
-    runtime::{shared::NodeShared, staging::StagedMessages},
+    runtime::{
+        shared::NodeShared,
+        staging::{StagedMessages, StaleStatement},
+    },
 };
 
 /// A run's outcome with what the run staged.
@@ -133,10 +136,11 @@ impl From<CommitError> for DeliveryError {
 }
 
 impl DeliveryError {
-    /// Returns `true` if the handler may run again because another writer was faster.
+    /// Returns `true` if the handler may run again because another writer was faster, or has changed its tables.
     pub(crate) fn is_conflict(&self) -> bool {
         let Self::Faulted(fault) = self else { return false };
         matches!(fault.source().downcast_ref(), Some(CommitError::Conflict))
+            || fault.source().source().is_some_and(|cause| cause.is::<StaleStatement>())
     }
 }
 
