@@ -74,12 +74,12 @@ impl Database {
 
     /// Applies those of a service's migrations that this database has not had yet, in order.
     ///
-    /// Several nodes can call it concurrently. Each migration runs once, in a transaction of its own.
+    /// Several nodes can call it concurrently. Each migration runs once, on a connection of its own.
     ///
     /// # Errors
     /// Returns an error if a migration fails, if two have the same name, or if one was edited after it was applied.
     pub async fn migrate(&self, service: &str, migrations: &[Migration]) -> Result<(), Error> {
-        on_either!(&self.0, stores => migration::apply(&stores.inner.pool, service, migrations).await)
+        on_either!(&self.0, stores => migration::apply(stores, service, migrations).await)
     }
 
     /// Makes this database the app's stores, and adds it to the app's state.

@@ -1,35 +1,34 @@
 //! A service's own schema changes.
 //!
 //! sqlx's migrator takes no lock on SQLite, and its session lock on Postgres does not survive a transaction pooler. It also keeps
-//! one list per database, and several services may share one.
+//! one list per database, and several services may share one. It cannot turn SQLite's foreign keys off before its transaction,
+//! and it returns a migration's session to the pool.
+mod list;
+mod run;
+mod script;
+mod split;
+
 use std::{collections::HashSet, time::Duration};
 
-use sqlx::{AssertSqlSafe, Executor, Pool, SqlSafeStr as _};
+use sqlx::Executor;
 use tokio::time::timeout;
-use tracing::info;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    Error,
-    database::{SqlDatabase, SqlValue},
+    Error, Stores,
+    database::SqlDatabase,
     error::{code_of, no_response},
-    migrate::lock_wait::{take_lock, until_unlocked},
-    statement::Statement,
+    migrate::lock_wait::until_unlocked,
 };
+use list::MigrationList;
+use run::MigrationRun;
+use script::Script;
+use split::BOM;
 
 /// The longest time that reading the list of applied migrations may take.
 const LIST_TIMEOUT: Duration = Duration::from_secs(15);
-/// Makes Postgres release the lock of a node that froze during a migration.
-const IDLE_TIMEOUT: &str = "SET LOCAL idle_in_transaction_session_timeout = 30000;";
-
-const CREATE_TABLE: &str = "CREATE TABLE IF NOT EXISTS convoke_migrations (
-    service TEXT NOT NULL, name TEXT NOT NULL, checksum TEXT NOT NULL, applied_at BIGINT NOT NULL, PRIMARY KEY (service, name)
-)";
-const CHECKSUM: &str = "SELECT checksum FROM convoke_migrations WHERE service = $1 AND name = $2";
-static RECORD: Statement = Statement::new(
-    "INSERT INTO convoke_migrations (service, name, checksum, applied_at) VALUES ($1, $2, $3, {now})
-    ON CONFLICT DO NOTHING RETURNING applied_at",
-);
+/// The SQLSTATEs of a statement that cannot run in a transaction, or not before an earlier statement is committed.
+const NEEDS_COMMIT: [&str; 4] = ["25001", "2D000", "55006", "55P04"];
 
 /// A change to a service's tables, which is applied once to each database.
 ///
@@ -48,25 +47,71 @@ static RECORD: Statement = Statement::new(
 pub struct Migration {
     name: &'static str,
     sql: &'static str,
+    has_transaction: bool,
 }
 
 impl Migration {
-    /// Creates a migration from one or more statements. They run in one transaction, so they must not begin or end one.
+    /// Creates a migration from one or more statements. They run in one transaction, and a `BEGIN` or `COMMIT` among them is
+    /// ignored. Settings such as `search_path` end with the migration.
     ///
     /// On Postgres, a statement waits 500 ms for a lock, so that it does not hold up running nodes. The transaction is then
     /// rolled back and tried again, for up to 10 minutes.
+    ///
+    /// On SQLite, `PRAGMA foreign_keys = OFF` applies to the whole migration. Foreign keys are then checked before the commit.
     #[must_use]
     pub const fn new(name: &'static str, sql: &'static str) -> Self {
-        Self { name, sql }
+        Self { name, sql, has_transaction: true }
     }
 
-    /// Whitespace does not count, so line endings and indentation may change. The prefix is the version of this format.
+    /// Runs the statements one at a time and outside a transaction, as `CREATE INDEX CONCURRENTLY` and `VACUUM` require.
+    ///
+    /// The migration is recorded after its last statement. If it fails or is interrupted, the next start runs all of it again,
+    /// so each statement must be safe to repeat. On SQLite, two processes that start together may both run it.
+    ///
+    /// ```
+    /// use convoke_sql::Migration;
+    ///
+    /// const BY_OWNER: Migration = Migration::new(
+    ///     "accounts by owner",
+    ///     "DROP INDEX CONCURRENTLY IF EXISTS by_owner; CREATE INDEX CONCURRENTLY by_owner ON accounts (owner)",
+    /// )
+    /// .without_transaction();
+    /// ```
+    #[doc(alias = "no_tx", alias = "concurrently")]
+    #[must_use]
+    pub const fn without_transaction(self) -> Self {
+        Self { has_transaction: false, ..self }
+    }
+
     fn checksum(&self) -> String {
-        format!("1:{:016x}", xxh3_64(self.sql.split_whitespace().collect::<String>().as_bytes()))
+        checksum(self.sql)
+    }
+
+    /// An editor may have added or removed a byte order mark since then.
+    fn was_recorded_as(&self, recorded: &str) -> bool {
+        let sql = self.sql.trim_start_matches(BOM);
+        recorded == checksum(sql) || recorded == checksum(&format!("{BOM}{sql}"))
+    }
+
+    fn failure(&self, error: sqlx::Error) -> Error {
+        let needs_commit =
+            NEEDS_COMMIT.contains(&&*code_of(&error)) || error.to_string().contains("within a transaction");
+        let error = Error::of(&format!("failed to apply the migration `{}`", self.name), error);
+        if self.has_transaction && needs_commit {
+            return Error::refused(format!(
+                "{error}; split the migration, or use `Migration::without_transaction`"
+            ));
+        }
+        error
     }
 }
 
-pub(super) async fn apply<D>(pool: &Pool<D>, service: &str, migrations: &[Migration]) -> Result<(), Error>
+/// Whitespace does not count, so line endings and indentation may change. The prefix is the version of this format.
+fn checksum(sql: &str) -> String {
+    format!("1:{:016x}", xxh3_64(sql.split_whitespace().collect::<String>().as_bytes()))
+}
+
+pub(super) async fn apply<D>(stores: &Stores<D>, service: &str, migrations: &[Migration]) -> Result<(), Error>
 where
     D: SqlDatabase,
     for<'c> &'c mut D::Connection: Executor<'c, Database = D>,
@@ -75,62 +120,35 @@ where
     if let Some(Migration { name, .. }) = migrations.iter().find(|migration| !names.insert(migration.name)) {
         return Err(Error::refused(format!("two migrations are named `{name}`: rename the later one")));
     }
+    if migrations.is_empty() {
+        return Ok(());
+    }
+    stores.vet().await?;
+    let (pool, is_pooled) =
+        (&stores.inner.pool, stores.inner.server.get().is_some_and(|server| server.is_pooled));
+    // Reading first needs no lock and no permission to create tables.
+    let read =
+        timeout(LIST_TIMEOUT, async { MigrationList::read::<D>(&mut *pool.acquire().await?, service).await });
+    let list = read.await.unwrap_or_else(|_| Err(no_response::<D>()));
+    let list = list.map_err(|error| Error::of("failed to read the list of applied migrations", error))?;
     for migration in migrations {
-        // Reading first needs no lock and no permission to create tables.
-        if is_applied(pool, service, migration).await? {
-            continue;
-        }
-        let applied = until_unlocked::<D, _, _>(migration.name, || apply_one(pool, service, migration)).await;
-        let failed = |error| Error::of(&format!("failed to apply the migration `{}`", migration.name), error);
-        if applied.map_err(failed)? {
-            info!(migration = migration.name, "applied a migration");
-        } else {
-            // Another node was faster. Its text must be the same as ours.
-            is_applied(pool, service, migration).await?;
+        let recorded = match list.checksum_of(migration.name) {
+            Some(recorded) => recorded,
+            None => {
+                let run =
+                    MigrationRun { pool, service, migration, script: Script::of::<D>(migration, is_pooled)? };
+                let applied = until_unlocked::<D, _, _>(migration.name, || run.apply()).await;
+                // On a SQLite connection that knows the old schema, sqlx would misread the columns of `SELECT *`.
+                stores.close_file().await;
+                applied.map_err(|error| migration.failure(error))?
+            }
+        };
+        if !migration.was_recorded_as(&recorded) {
+            return Err(Error::unprepared(format!(
+                "the migration `{}` was edited after it was applied: restore its text, and put the change in a new migration",
+                migration.name
+            )));
         }
     }
     Ok(())
-}
-
-/// Returns an error if the migration was applied with a different text.
-async fn is_applied<D: SqlDatabase>(
-    pool: &Pool<D>,
-    service: &str,
-    migration: &Migration,
-) -> Result<bool, Error> {
-    let values = [SqlValue::Text(service), SqlValue::Text(migration.name)];
-    let read =
-        timeout(LIST_TIMEOUT, async { D::fetch(&mut *pool.acquire().await?, CHECKSUM, &values).await });
-    let checksum = match read.await.unwrap_or_else(|_| Err(no_response::<D>())) {
-        Ok(mut rows) => rows.first_mut().map(|row| row.bytes(0)),
-        Err(error) if code_of(&error) == "42P01" || error.to_string().contains("no such table") => None,
-        Err(error) => return Err(Error::of("failed to read the list of applied migrations", error)),
-    };
-    match checksum {
-        Some(checksum) if checksum != migration.checksum().as_bytes() => Err(Error::unprepared(format!(
-            "the migration `{}` was edited after it was applied: restore its text, and put the change in a new migration",
-            migration.name
-        ))),
-        checksum => Ok(checksum.is_some()),
-    }
-}
-
-/// Returns `false` if another node has applied the migration in the meantime.
-async fn apply_one<D>(pool: &Pool<D>, service: &str, migration: &Migration) -> Result<bool, sqlx::Error>
-where
-    D: SqlDatabase,
-    for<'c> &'c mut D::Connection: Executor<'c, Database = D>,
-{
-    let begin = if D::ONE_WRITER { "BEGIN IMMEDIATE" } else { "BEGIN" }.into_sql_str();
-    let mut transaction = pool.begin_with(begin).await?;
-    let idle = if D::SHARED { IDLE_TIMEOUT } else { "" };
-    let lock = [&take_lock::<D>(), idle, CREATE_TABLE].concat();
-    D::execute(&mut transaction, AssertSqlSafe(lock).into_sql_str()).await?;
-    let checksum = migration.checksum();
-    let values = [SqlValue::Text(service), SqlValue::Text(migration.name), SqlValue::Text(&checksum)];
-    let is_first = !D::fetch(&mut transaction, RECORD.text(&D::DIALECT), &values).await?.is_empty();
-    if is_first {
-        Executor::execute(&mut *transaction, migration.sql.into_sql_str()).await?;
-    }
-    transaction.commit().await.map(|()| is_first)
 }

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The longest time that one migration may take, including the wait for another node that is applying it.
-const MIGRATION_TIMEOUT: Duration = Duration::from_secs(600);
+pub(crate) const MIGRATION_TIMEOUT: Duration = Duration::from_secs(600);
 /// The pauses between tries, in which the statements that waited behind the migration run.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(4));
 /// Half of the time for which the stores' own statements wait for a lock.

@@ -1,6 +1,12 @@
 //! A service's own migrations.
+mod foreign_keys;
+mod running_nodes;
+mod sessions;
+mod transactions;
+mod without_transaction;
+
 use convoke::sql::{Database, ErrorKind, Migration, sqlx::query};
-use convoke_testing::servers::PostgresServer;
+use convoke_testing::servers::{PgBouncer, PostgresServer};
 use futures_util::future::join_all;
 
 const TABLE: Migration =
@@ -8,9 +14,39 @@ const TABLE: Migration =
 const SECOND: Migration = Migration::new("second", "INSERT INTO notes VALUES ('second')");
 
 async fn notes(database: &Database) -> Vec<String> {
-    let rows: Vec<(String,)> =
-        database.fetch_all(query("SELECT note FROM notes ORDER BY note")).await.unwrap();
-    rows.into_iter().map(|(note,)| note).collect()
+    texts(database, "SELECT note FROM notes ORDER BY note").await
+}
+
+async fn texts(database: &Database, sql: &'static str) -> Vec<String> {
+    let rows: Vec<(String,)> = database.fetch_all(query(sql)).await.unwrap();
+    rows.into_iter().map(|(text,)| text).collect()
+}
+
+/// Returns the error of migrations that must fail for good.
+async fn refusal(database: &Database, migrations: &[Migration]) -> String {
+    let error = database.migrate("notes", migrations).await.unwrap_err();
+    assert_ne!(error.kind(), ErrorKind::Unavailable, "{error}");
+    error.to_string()
+}
+
+async fn sqlite() -> (tempfile::TempDir, Database) {
+    let folder = tempfile::tempdir().unwrap();
+    let database = connect(&format!("sqlite://{}", folder.path().join("notes.db").display())).await;
+    (folder, database)
+}
+
+async fn postgres(test: &str) -> Option<PostgresServer> {
+    PostgresServer::builder().option("fsync", "off").start_or_skip(test).await
+}
+
+/// Uses transaction mode if the installed PgBouncer is recent enough.
+async fn behind_pooler(test: &str) -> Option<(PostgresServer, PgBouncer)> {
+    let server = postgres(test).await?;
+    let mut pooler = PgBouncer::builder(&server).option("default_pool_size", "60");
+    if PgBouncer::supports_prepared_statements() {
+        pooler = pooler.option("pool_mode", "transaction").option("max_prepared_statements", "200");
+    }
+    Some((server, pooler.start_or_skip(test).await?))
 }
 
 /// Connects as a starting node does, which tries again while another one has SQLite's file locked.
@@ -43,8 +79,8 @@ async fn check(url: &str) {
         ([TABLE, TABLE], "two migrations are named `table`"),
         ([TABLE, failing], "failed to apply the migration `third`"),
     ] {
-        let error = database.migrate("notes", &migrations).await.unwrap_err();
-        assert!(error.to_string().contains(expected) && error.kind() != ErrorKind::Unavailable, "{error}");
+        let error = refusal(&database, &migrations).await;
+        assert!(error.contains(expected), "{error}");
     }
     database
         .migrate("notes", &[Migration::new("third", "INSERT INTO notes VALUES ('third')")])
