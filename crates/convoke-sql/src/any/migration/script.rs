@@ -24,7 +24,11 @@ impl Script {
     pub(super) fn of<D: SqlDatabase>(migration: &Migration, is_pooled: bool) -> Result<Self, Error> {
         let Migration { name, sql, has_transaction } = *migration;
         let mut statements = split(sql, D::SHARED);
-        let problem = if has_transaction {
+        let problem = if sql.contains('\0') {
+            Some("it contains a NUL character; save it as UTF-8 text".into()) // sqlx would loop for ever on SQLite
+        } else if !D::SHARED && sql.contains("--") && sql.contains('\r') && !sql.contains('\n') {
+            Some("its lines end in CR alone, which does not end a comment in SQLite; save it with LF".into())
+        } else if has_transaction {
             problem_in_transaction(&statements)
         } else {
             problem_without_transaction(&statements, is_pooled)

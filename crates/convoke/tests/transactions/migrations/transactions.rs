@@ -43,6 +43,14 @@ async fn a_migration_that_commits_by_itself_is_applied_whole_or_not_at_all_on_po
     assert!(refusal(&database, &[scoped]).await.contains("split it there"));
 }
 
+#[tokio::test]
+async fn a_text_that_sqlite_would_skip_or_never_finish_is_rejected() {
+    let (_folder, database) = sqlite().await;
+    for (sql, expected) in [("-- notes\rCREATE TABLE t (n)", "CR alone"), ("SELECT 1;\0", "NUL")] {
+        assert!(refusal(&database, &[Migration::new("odd", sql)]).await.contains(expected));
+    }
+}
+
 /// If the last `COMMIT` were missed, the rows would outlast the failure. If another were taken for one, they would differ.
 async fn check_lookalikes(database: &Database, sql: &str, expected: &[&str]) {
     let with = |end| [TABLE, Migration::new("quoted", format!("{sql}; COMMIT; {end}").leak())];
