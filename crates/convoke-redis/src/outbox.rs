@@ -8,9 +8,9 @@ use convoke_core::{
     BoxFuture,
     backend::{
         outbox::{
-            CommitReceipt, Committed, CompletionRecord, OutboxCommit, OutboxStore, RelayOwner, RelaySettings,
-            RoutingKey, RowBatch, RowResult, RowsBySlot, SlotLease, SlotState, SplitCommit, StagedRow,
-            Writes,
+            AwaitedRows, CommitReceipt, Committed, CompletionRecord, OutboxCommit, OutboxStore, RelayOwner,
+            RelaySettings, RoutingKey, RowBatch, RowResult, RowsBySlot, SlotLease, SlotState, SplitCommit,
+            StagedRow, Writes,
         },
         store::StoreError,
     },
@@ -133,9 +133,18 @@ impl OutboxStore for Stores {
         outbox: &'a RelaySettings,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<(), StoreError>> {
+        Box::pin(async move { self.drained_for(outbox, &AwaitedRows::all(), deadline).await })
+    }
+
+    fn drained_for<'a>(
+        &'a self,
+        outbox: &'a RelaySettings,
+        awaited: &'a AwaitedRows,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), StoreError>> {
         Box::pin(async move {
             let late = |_| StoreError::unavailable("the outbox has not published its messages in time");
-            timeout_at(deadline, self.wait_until_drained(outbox)).await.map_err(late)?
+            timeout_at(deadline, self.wait_until_drained(outbox, awaited)).await.map_err(late)?
         })
     }
 }

@@ -136,7 +136,9 @@ pub enum Durability {
 pub struct ConnectionShares {
     pub(crate) statements: u32,
     pub(crate) transactions: u32,
+    /// If it is 0, outcomes use the connections of `transactions`.
     pub(crate) outcomes: u32,
+    pub(crate) batches: u32,
     pub(crate) renewals: u32,
     pub(crate) health: u32,
 }

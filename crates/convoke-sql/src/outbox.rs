@@ -5,8 +5,8 @@ use convoke_core::{
     BoxFuture,
     backend::{
         outbox::{
-            Committed, OutboxCommit, OutboxStore, RelaySettings, RoutingKey, RowBatch, RowResult, SlotLease,
-            SlotState, SplitCommit, StagedRow, Writes,
+            AwaitedRows, Committed, OutboxCommit, OutboxStore, RelaySettings, RoutingKey, RowBatch,
+            RowResult, SlotLease, SlotState, SplitCommit, StagedRow, Writes,
         },
         projection::ProjectionStore,
         store::StoreError,
@@ -165,8 +165,17 @@ impl<D: SqlDatabase> OutboxStore for Stores<D> {
         outbox: &'a RelaySettings,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<(), StoreError>> {
+        Box::pin(async move { self.drained_for(outbox, &AwaitedRows::all(), deadline).await })
+    }
+
+    fn drained_for<'a>(
+        &'a self,
+        outbox: &'a RelaySettings,
+        awaited: &'a AwaitedRows,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), StoreError>> {
         Box::pin(async move {
-            let drained = timeout_at(deadline, self.wait_until_drained(outbox)).await;
+            let drained = timeout_at(deadline, self.wait_until_drained(outbox, awaited)).await;
             drained
                 .map_err(|_| StoreError::unavailable("the outbox has not published its messages in time"))?
         })

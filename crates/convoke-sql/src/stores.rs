@@ -63,6 +63,8 @@ pub(crate) struct SqlStoresInner<D: SqlDatabase> {
 pub(crate) struct Lanes<D: SqlDatabase> {
     /// The transactions of handlers.
     pub(crate) handlers: Lane<D>,
+    /// The batches of projections. A handler that holds a connection may wait for one of them in a fresh query.
+    pub(crate) batches: Lane<D>,
     /// Statements that change nothing.
     reads: Lane<D>,
     /// Claims, and the statements of the relay.
@@ -84,6 +86,7 @@ impl<D: SqlDatabase> Lanes<D> {
             let writer = own(1);
             return Self {
                 handlers: writer.clone(),
+                batches: writer.clone(),
                 reads: Lane::on(pool, server),
                 statements: writer.clone(),
                 transactions: writer.clone(),
@@ -92,13 +95,14 @@ impl<D: SqlDatabase> Lanes<D> {
                 health: writer,
             };
         };
-        let statements = own(shares.statements);
+        let (statements, transactions) = (own(shares.statements), own(shares.transactions));
         Self {
             handlers: Lane::on(pool, server),
             reads: statements.clone(),
             statements,
-            transactions: own(shares.transactions),
-            outcomes: own(shares.outcomes),
+            batches: own(shares.batches),
+            outcomes: if shares.outcomes == 0 { transactions.clone() } else { own(shares.outcomes) },
+            transactions,
             renewals: own(shares.renewals),
             health: own(shares.health),
         }

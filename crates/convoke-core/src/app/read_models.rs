@@ -4,7 +4,7 @@ use tokio::time::Instant;
 
 use super::App;
 use crate::{
-    backend::{store::StoreErrorKind, stores::Stores, transport::TransportErrorKind},
+    backend::{outbox::AwaitedRows, store::StoreErrorKind, stores::Stores, transport::TransportErrorKind},
     handler::{Options, limits::HandlerLimits},
     message::{Event, MessageKind, start_error::Error},
     runtime::{dispatch::HandlerInfo, node::NodeInner, projection::KeptType},
@@ -109,7 +109,7 @@ fn check_backends(node: &NodeInner) -> Result<(), Error> {
         return lacking(&error);
     }
     if let Some(relay) = node.relay.as_ref().filter(|_| is_fresh)
-        && let Some(Err(error)) = relay.drained(Instant::now()).now_or_never()
+        && let Some(Err(error)) = relay.drained(&AwaitedRows::all(), Instant::now()).now_or_never()
         && error.kind() == StoreErrorKind::Refused
     {
         return lacking(&error);

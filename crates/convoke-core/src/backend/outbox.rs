@@ -1,6 +1,7 @@
 //! The transactional outbox, which commits messages with a handler's outcome and then relays them to the
 //! broker.
 mod admin;
+mod awaited_rows;
 mod split_commit;
 
 use std::{any::Any, fmt, sync::Arc, time::Duration};
@@ -18,6 +19,7 @@ use super::{
 use crate::BoxFuture;
 
 pub use admin::{OutboxAdmin, OutboxPage, OutboxPart, RowInfo, WaitingRow, unknown_place};
+pub use awaited_rows::AwaitedRows;
 pub use split_commit::{RowsBySlot, SplitCommit};
 
 /// A transactional outbox. It commits a handler's staged messages with its outcome, and serves them to one
@@ -116,6 +118,19 @@ pub trait OutboxStore: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(StoreError::refused(
             "this outbox cannot wait for its rows to leave",
         ))))
+    }
+    /// Like [`drained`](Self::drained), but it need not wait for rows that `awaited` does not include.
+    ///
+    /// The default calls `drained`, so any row that cannot leave fails all fresh queries. If your store wraps another one,
+    /// forward this method too.
+    fn drained_for<'a>(
+        &'a self,
+        outbox: &'a RelaySettings,
+        awaited: &'a AwaitedRows,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), StoreError>> {
+        let _ = awaited;
+        self.drained(outbox, deadline)
     }
     /// Returns the store of projections, or `None` if this store cannot commit an application's rows with a position. It does
     /// no I/O. If your store wraps another one, forward this method too.

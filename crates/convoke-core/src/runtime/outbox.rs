@@ -21,8 +21,8 @@ use uuid::Uuid;
 use crate::{
     backend::{
         outbox::{
-            CommitReceipt, CompletionRecord, OutboxCommit, OutboxStore, RelayOwner, RelaySettings,
-            RoutingKey, RowBatch, SplitCommit, StagedRow,
+            AwaitedRows, CommitReceipt, CompletionRecord, OutboxCommit, OutboxStore, RelayOwner,
+            RelaySettings, RoutingKey, RowBatch, SplitCommit, StagedRow,
         },
         store::StoreError,
         transport::{NodeIdentity, TransportHealth},
@@ -132,9 +132,9 @@ impl OutboxRelay {
         self.store.tag(RoutingKey::Text("")).is_some()
     }
 
-    /// Waits until every row that is committed now has left.
-    pub(crate) async fn drained(&self, deadline: Instant) -> Result<(), StoreError> {
-        self.store.drained(&self.outbox, deadline).await
+    /// Waits until every awaited row that is committed now has left.
+    pub(crate) async fn drained(&self, awaited: &AwaitedRows, deadline: Instant) -> Result<(), StoreError> {
+        self.store.drained_for(&self.outbox, awaited, deadline).await
     }
 
     /// Refuses new work while more waits than may.

@@ -43,13 +43,14 @@ fn idle_timeout(idle_max: Duration) -> String {
 impl ConnectionShares {
     fn of(config: &Config) -> Self {
         let total = config.connections_max.max(5);
-        let (health, renewals, outcomes) = (1, (total / 10).max(1), (total / 7).max(1));
-        let rest = total - health - renewals - outcomes;
-        Self { statements: rest.div_ceil(2), transactions: rest / 2, outcomes, renewals, health }
+        let (health, renewals, batches) = (1, (total / 10).max(1), (total / 7).max(1));
+        let outcomes = if total > 5 { batches } else { 0 };
+        let rest = total - health - renewals - outcomes - batches;
+        Self { statements: rest.div_ceil(2), transactions: rest / 2, outcomes, batches, renewals, health }
     }
 
     fn total(self) -> u32 {
-        self.statements + self.transactions + self.outcomes + self.renewals + self.health
+        self.statements + self.transactions + self.outcomes + self.batches + self.renewals + self.health
     }
 }
 

@@ -189,16 +189,20 @@ impl<D: SqlDatabase> Drop for SqlBatch<D> {
     }
 }
 
-/// Waits for a connection of the handlers, as background work.
+/// Waits for a connection. Where there is only one writer, a batch queues with the handlers' background work.
 async fn acquire<D: SqlDatabase>(stores: &Stores<D>) -> Result<LaneConnection<D>, sqlx::Error> {
-    let (inner, lane) = (&stores.inner, &stores.inner.lanes.handlers);
+    let (inner, lane) = (&stores.inner, &stores.inner.lanes.batches);
     // The queue alone would let only one command through between two batches.
     let rests_until = *inner.projections.rests_until.lock();
     if let Some(until) = rests_until.filter(|until| *until > Instant::now()) {
         sleep_until(until).await;
     }
     let by = queue_deadline::<D>();
-    let turns = lane.wait(by, inner.handler_turns.take_for_batch()).await?;
+    let turns = if D::ONE_WRITER {
+        lane.wait(by, inner.handler_turns.take_for_batch()).await?
+    } else {
+        [None, None, None]
+    };
     inner.shared_transactions.end_parked();
     let mut connection = lane.acquire(by).await?;
     connection.handler_turns = turns;

@@ -7,6 +7,8 @@ use convoke_core::{
         outbox::{
             Committed, OutboxCommit, OutboxStore, RelaySettings, RoutingKey, RowResult, SlotLease, SlotState,
             SplitCommit, Writes,
+            AwaitedRows, Committed, OutboxCommit, OutboxStore, RelaySettings, RoutingKey, RowResult,
+            SlotLease, SlotState, Writes,
         },
         projection::ProjectionStore,
         store::{
@@ -131,6 +133,14 @@ impl<H: Hooks> OutboxStore for Hooked<dyn OutboxStore, H> {
     }
     fn drained<'a>(&'a self, outbox: &'a RelaySettings, deadline: Instant) -> Call<'a, ()> {
         Box::pin(self.hooks.store(lazy(move || self.inner.drained(outbox, deadline))))
+    }
+    fn drained_for<'a>(
+        &'a self,
+        outbox: &'a RelaySettings,
+        awaited: &'a AwaitedRows,
+        deadline: Instant,
+    ) -> Call<'a, ()> {
+        Box::pin(self.hooks.store(lazy(move || self.inner.drained_for(outbox, awaited, deadline))))
     }
     fn projections(&self) -> Option<Arc<dyn ProjectionStore>> {
         self.inner.projections()

@@ -5,8 +5,8 @@ use convoke_core::{
     BoxFuture, Profile, Stores,
     backend::{
         outbox::{
-            Committed, CompletionRecord as Recorded, OutboxCommit, OutboxStore, RelaySettings, RoutingKey,
-            RowResult, SlotLease, SlotState, SplitCommit, Writes,
+            AwaitedRows, Committed, CompletionRecord as Recorded, OutboxCommit, OutboxStore, RelaySettings,
+            RoutingKey, RowResult, SlotLease, SlotState, SplitCommit, Writes,
         },
         projection::ProjectionStore,
         store::{
@@ -221,6 +221,14 @@ impl OutboxStore for OutsideStores {
         deadline: Instant,
     ) -> BoxFuture<'a, Result<(), StoreError>> {
         Box::pin(self.life.call("drained", self.outbox().drained(outbox, deadline)))
+    }
+    fn drained_for<'a>(
+        &'a self,
+        outbox: &'a RelaySettings,
+        awaited: &'a AwaitedRows,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), StoreError>> {
+        Box::pin(self.life.call("drained", self.outbox().drained_for(outbox, awaited, deadline)))
     }
     fn projections(&self) -> Option<Arc<dyn ProjectionStore>> {
         Some(Arc::new(OutsideProjections { inner: self.outbox().projections()?, life: self.life.clone() }))

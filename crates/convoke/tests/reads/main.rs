@@ -10,4 +10,5 @@ mod planted;
 mod projections;
 mod rebuilds;
 mod service;
+mod stalls;
 mod wiring;

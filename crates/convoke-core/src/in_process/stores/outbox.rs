@@ -13,8 +13,8 @@ use crate::{
     BoxFuture,
     backend::{
         outbox::{
-            CommitReceipt, Committed, CompletionRecord, OutboxCommit, OutboxStore, RelayOwner, RelaySettings,
-            RowBatch, RowResult, RowsBySlot, SlotLease, SlotState, SplitCommit, StagedRow,
+            AwaitedRows, CommitReceipt, Committed, CompletionRecord, OutboxCommit, OutboxStore, RelayOwner,
+            RelaySettings, RowBatch, RowResult, RowsBySlot, SlotLease, SlotState, SplitCommit, StagedRow,
         },
         store::{StoreError, StoredOutcome},
     },
@@ -144,10 +144,10 @@ impl OutboxSlots {
         self.rooms.values().map(|room| room.rows.len()).sum()
     }
 
-    /// Returns `true` if the service has a row whose place is below `end`.
-    fn has_rows_before(&self, scope: &str, end: u64) -> bool {
+    /// Returns `true` if the service has an awaited row whose place is below `end`.
+    fn has_rows_before(&self, scope: &str, awaited: &AwaitedRows, end: u64) -> bool {
         let own = self.rooms.iter().filter(|((known, _), _)| known == scope);
-        own.filter_map(|(_, room)| room.rows.front())
+        own.filter_map(|(_, room)| room.rows.iter().find(|waiting| awaited.includes(&waiting.row)))
             .any(|row| row.place.parse().is_ok_and(|place: u64| place < end))
     }
 
@@ -256,12 +256,21 @@ impl OutboxStore for InProcessStores {
         outbox: &'a RelaySettings,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<(), StoreError>> {
+        Box::pin(async move { self.drained_for(outbox, &AwaitedRows::all(), deadline).await })
+    }
+
+    fn drained_for<'a>(
+        &'a self,
+        outbox: &'a RelaySettings,
+        awaited: &'a AwaitedRows,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), StoreError>> {
         Box::pin(async move {
             let end = self.state().outbox.places;
             loop {
                 let mut settled = pin!(self.settled.notified());
                 settled.as_mut().enable(); // before the look, so that no change is missed
-                if !self.state().outbox.has_rows_before(&outbox.scope, end) {
+                if !self.state().outbox.has_rows_before(&outbox.scope, awaited, end) {
                     return Ok(());
                 }
                 timeout_at(deadline, settled)

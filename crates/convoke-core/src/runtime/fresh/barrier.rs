@@ -1,13 +1,20 @@
 //! Finds the position that a read model must reach. Queries that arrive together share one round of calls.
 use tokio::{sync::watch, time::Instant};
 
-use crate::{BoxError, backend::projection::Place, base::sync::requeue, runtime::node::NodeInner};
+use crate::{
+    BoxError,
+    backend::{outbox::AwaitedRows, projection::Place},
+    base::sync::requeue,
+    runtime::node::NodeInner,
+};
 
 /// Runs one round at a time, and gives each caller the result of a round that began after its call.
 ///
 /// The end of a round wakes all callers together. A lock would wake them one by one, and their replies could not be batched.
-#[derive(Default)]
-pub(crate) struct Barrier(watch::Sender<Rounds>);
+pub(crate) struct Barrier {
+    rounds: watch::Sender<Rounds>,
+    awaited: AwaitedRows,
+}
 
 #[derive(Default, Clone, Copy)]
 struct Rounds {
@@ -35,18 +42,23 @@ pub(crate) struct Horizon {
 }
 
 impl Barrier {
-    /// Waits for the outbox, and then calls `look` with the previous horizon. If the caller fails or is cancelled, the next
-    /// one runs the round again.
+    /// Creates the barrier of a read model that handles these events.
+    pub(crate) fn new(names: &[&str]) -> Self {
+        Self { rounds: watch::Sender::default(), awaited: AwaitedRows::named(names) }
+    }
+
+    /// Waits for the read model's events in the outbox, and then calls `look` with the previous horizon. If the caller
+    /// fails or is cancelled, the next one runs the round again.
     pub(crate) async fn pass<F: Future<Output = Result<Horizon, BoxError>>>(
         &self,
         node: &NodeInner,
         deadline: Instant,
         look: impl FnOnce(Horizon) -> F,
     ) -> Result<Horizon, BoxError> {
-        let too_early = self.0.borrow().begun;
+        let too_early = self.rounds.borrow().begun;
         requeue().await; // lets the queries that were read with this one join its round
         let mut round = loop {
-            let mut changes = self.0.subscribe();
+            let mut changes = self.rounds.subscribe();
             let Rounds { last, .. } =
                 *changes.wait_for(|now| now.last.0 > too_early || !now.is_running).await?;
             if last.0 > too_early {
@@ -57,16 +69,16 @@ impl Barrier {
             }
         };
         if let Some(relay) = &node.relay {
-            relay.drained(deadline).await?;
+            relay.drained(&self.awaited, deadline).await?;
         }
-        let previous = self.0.borrow().last.1;
+        let previous = self.rounds.borrow().last.1;
         Ok(*round.result.insert(look(previous).await?))
     }
 
     /// Returns `None` if another caller was first.
     fn begin(&self, too_early: u64) -> Option<Round<'_>> {
         let mut round = None;
-        self.0.send_if_modified(|rounds| {
+        self.rounds.send_if_modified(|rounds| {
             if !rounds.is_running && rounds.last.0 <= too_early {
                 (rounds.begun, rounds.is_running) = (rounds.begun + 1, true);
                 round = Some(Round { barrier: self, result: None });
@@ -79,7 +91,7 @@ impl Barrier {
 
 impl Drop for Round<'_> {
     fn drop(&mut self) {
-        self.barrier.0.send_modify(|rounds| {
+        self.barrier.rounds.send_modify(|rounds| {
             rounds.is_running = false;
             if let Some(horizon) = self.result {
                 rounds.last = (rounds.begun, horizon);

@@ -26,7 +26,7 @@ struct Progress {
 
 impl FreshViews {
     pub(crate) fn new(names: Vec<&'static str>) -> Self {
-        Self { names, barrier: Barrier::default(), progress: watch::Sender::default() }
+        Self { barrier: Barrier::new(&names), names, progress: watch::Sender::default() }
     }
 
     /// Notes a delivery. Calls come in stream order.

@@ -31,6 +31,7 @@ const VERSION: u64 = 1;
 struct EncodedRow {
     #[serde(default, skip_serializing)]
     format: u64,
+    /// It must be the first field that is written, because `AwaitedRows` finds it there.
     name: String,
     command: bool,
     partition: u8,
