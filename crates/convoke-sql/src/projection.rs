@@ -1,9 +1,10 @@
 //! The store of projections: their records here, and their batches, history and tables in the modules below.
 mod batch;
 mod history;
+mod session_reset;
 pub(crate) mod tables;
 
-use std::{sync::OnceLock, time::Duration};
+use std::{collections::HashSet, sync::OnceLock, time::Duration};
 
 use convoke_core::{
     BoxFuture,
@@ -26,6 +27,7 @@ use crate::{
     statement::Statement,
 };
 use batch::SqlBatch;
+use session_reset::SessionReset;
 
 static LOAD: Statement =
     Statement::new("SELECT version, name, record FROM convoke_projections WHERE scope = $1 AND name = $2");
@@ -55,6 +57,10 @@ pub(crate) struct ProjectionState {
     has_tables: OnceLock<()>,
     /// The time before which no batch takes SQLite's only writer.
     rests_until: Mutex<Option<Instant>>,
+    /// Read before the first batch on Postgres. SQLite has no settings that end with a transaction.
+    session_reset: OnceLock<SessionReset>,
+    /// The projections whose handlers were found to change their session.
+    changing_sessions: Mutex<HashSet<ProjectionKey>>,
 }
 
 impl<D: SqlDatabase> SqlProjections<D> {

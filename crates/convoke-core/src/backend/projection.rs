@@ -53,7 +53,7 @@ pub trait ProjectionStore: Send + Sync + 'static {
     /// Begins a transaction and locks the record in it.
     ///
     /// If other nodes share the store, it ends a transaction that was idle for `idle_max`, so that a paused process loses its
-    /// locks. Batches are background work: commands that wait for a connection go first.
+    /// locks. A batch must not wait for a connection that a handler holds, if the store has more than one writer.
     fn begin<'a>(
         &'a self,
         key: &'a ProjectionKey,
@@ -91,6 +91,14 @@ pub trait ProjectionBatch: Send {
     /// The store's handler argument finds it in [`Context::lent_transaction`](crate::Context::lent_transaction). A handler
     /// must not be able to commit or roll back the batch.
     fn lend(&self) -> Arc<dyn Any + Send + Sync>;
+    /// Separates the handlers of two events. Core calls it before each applied event but the first.
+    ///
+    /// Settings and other state that handlers leave in the transaction must not reach the next event. Either remove them here, or
+    /// fail this call or `commit` with `Refused`, after which core applies the events one at a time. The default does nothing. If
+    /// your batch wraps another one, forward this method too.
+    fn next_event(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
     /// Adds events to the history at their positions. It ignores an event whose ID or position is already kept.
     fn keep<'a>(&'a mut self, events: &'a [KeptEvent]) -> BoxFuture<'a, Result<(), StoreError>>;
     /// Commits the handlers' writes, the record and the IDs together, and returns the record's new version.

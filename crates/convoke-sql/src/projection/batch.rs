@@ -11,9 +11,10 @@ use convoke_core::{
 };
 use sqlx::{AssertSqlSafe, SqlSafeStr as _};
 use tokio::time::{Instant, sleep, sleep_until};
+use tracing::info;
 use uuid::Uuid;
 
-use super::{REPLACE, history::insert_events, key_values, number};
+use super::{REPLACE, history::insert_events, key_values, number, session_reset::SessionReset};
 use crate::{
     Stores,
     connection::{LaneConnection, within},
@@ -56,6 +57,11 @@ pub(super) struct SqlBatch<D: SqlDatabase> {
     /// The hexadecimal prefix of this projection's entries in `convoke_applied`.
     tag: String,
     began: Instant,
+    /// The statements that reset the session. Empty on SQLite.
+    reset: String,
+    resets_between_events: bool,
+    /// True if an event has followed another one without a reset.
+    has_shared_session: bool,
 }
 
 impl<D: SqlDatabase> SqlBatch<D> {
@@ -67,11 +73,32 @@ impl<D: SqlDatabase> SqlBatch<D> {
     ) -> Result<Self, StoreError> {
         stores.require_projection_tables().await?;
         let mut connection = acquire(stores).await.map_err(store_error)?;
-        let began = Instant::now();
-        connection.begin(D::begin_batch(idle_max)).await.map_err(store_error)?;
+        let (began, state) = (Instant::now(), &stores.inner.projections);
+        if !D::ONE_WRITER && state.session_reset.get().is_none() {
+            let read = SessionReset::of(&mut connection).await;
+            let read = connection.noted(read).map_err(store_error)?;
+            state.session_reset.get_or_init(|| read);
+        }
+        let session = state.session_reset.get();
+        let reset = session.map(|session| session.statements(idle_max) + ";").unwrap_or_default();
+        let resets_between_events = session.is_some_and(|session| session.is_always_needed)
+            || state.changing_sessions.lock().contains(key);
+        // The first event finds the same session as the others, also behind a pooler.
+        let begin = format!("{}; {reset}", D::begin_batch(idle_max).as_str());
+        connection.begin(AssertSqlSafe(begin).into_sql_str()).await.map_err(store_error)?;
         let tag = lock(&mut connection, key, version).await?;
         let transaction = HandlerTransaction::lending(stores, connection);
-        Ok(Self { stores: stores.clone(), transaction, key: key.clone(), version, tag, began })
+        Ok(Self {
+            stores: stores.clone(),
+            transaction,
+            key: key.clone(),
+            version,
+            tag,
+            began,
+            reset,
+            resets_between_events,
+            has_shared_session: false,
+        })
     }
 
     fn take_connection(&self) -> Result<LaneConnection<D>, StoreError> {
@@ -111,16 +138,27 @@ impl<D: SqlDatabase> SqlBatch<D> {
             .replace("{list}", list.trim_start_matches(','))
     }
 
+    /// Resets the session and stores the IDs. Returns `false` if an event may have seen what an earlier one left in the session.
+    async fn end_events(
+        &self,
+        connection: &mut LaneConnection<D>,
+        applied: &[Uuid],
+        retention: Duration,
+    ) -> Result<bool, sqlx::Error> {
+        let add = self.with_entries(connection, &ADD_APPLIED, applied);
+        let add = add.replace("{retention}", &millis(retention).to_string());
+        let session = self.stores.inner.projections.session_reset.get().filter(|_| self.has_shared_session);
+        let check = session.map(|_| SessionReset::check() + ";").unwrap_or_default();
+        let mut rows =
+            execute(connection, format!("{}; {check} {} {add}", D::DIALECT.end_batch, self.reset)).await?;
+        Ok(session.is_none_or(|session| rows.first_mut().is_some_and(|row| session.is_unchanged(row))))
+    }
+
     async fn write_and_commit(
         &self,
         connection: &mut LaneConnection<D>,
         record: &str,
-        applied: &[Uuid],
-        retention: Duration,
     ) -> Result<Option<u64>, sqlx::Error> {
-        let add = self.with_entries(connection, &ADD_APPLIED, applied);
-        let add = add.replace("{retention}", &millis(retention).to_string());
-        execute(connection, format!("{}; {add}", D::DIALECT.end_batch)).await?;
         let [scope, name] = key_values(&self.key);
         let values = [scope, name, SqlValue::Text(record), number(self.version)];
         let Some(replaced) = within::<D, _>(fetch::<D>(connection, &REPLACE, &values)).await?.pop() else {
@@ -149,6 +187,18 @@ impl<D: SqlDatabase> ProjectionBatch for SqlBatch<D> {
         Arc::clone(&self.transaction) as _
     }
 
+    fn next_event(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            if !self.resets_between_events {
+                self.has_shared_session = true;
+                return Ok(());
+            }
+            let mut connection = self.take_connection()?;
+            let reset = execute(&mut connection, self.reset.clone()).await;
+            self.give_back(connection, reset.map(drop))
+        })
+    }
+
     fn keep<'a>(&'a mut self, events: &'a [KeptEvent]) -> BoxFuture<'a, Result<(), StoreError>> {
         Box::pin(async move {
             let mut connection = self.take_connection()?;
@@ -165,7 +215,20 @@ impl<D: SqlDatabase> ProjectionBatch for SqlBatch<D> {
     ) -> BoxFuture<'a, Result<u64, StoreError>> {
         Box::pin(async move {
             let mut connection = self.take_connection()?;
-            let written = self.write_and_commit(&mut connection, record, applied, retention).await;
+            let written = match self.end_events(&mut connection, applied, retention).await {
+                Ok(true) => self.write_and_commit(&mut connection, record).await,
+                Ok(false) => {
+                    info!(
+                        projection = self.key.name,
+                        "a projection's handlers change their session; resetting it after each event"
+                    );
+                    self.stores.inner.projections.changing_sessions.lock().insert(self.key.clone());
+                    return Err(StoreError::refused(
+                        "a handler has changed the session of the events behind it",
+                    ));
+                }
+                Err(error) => Err(error),
+            };
             match connection.noted(written) {
                 Ok(version) => version.ok_or_else(StoreError::conflict),
                 Err(error) if cause(&error) == ErrorCause::Refused => Err(StoreError::refused(format!(
@@ -231,7 +294,7 @@ async fn lock<D: SqlDatabase>(
     Err(StoreError::unavailable("another transaction has locked the projection's record"))
 }
 
-async fn execute<D: SqlDatabase>(
+pub(super) async fn execute<D: SqlDatabase>(
     connection: &mut LaneConnection<D>,
     statements: String,
 ) -> Result<Vec<StoredRow>, sqlx::Error> {

@@ -10,5 +10,6 @@ mod planted;
 mod projections;
 mod rebuilds;
 mod service;
+mod sessions;
 mod stalls;
 mod wiring;

@@ -1,0 +1,144 @@
+//! What a projection's handler leaves in its Postgres session reaches no other event, wherever a batch ends.
+use convoke::{
+    App, Event, Handled, Node, OrFault as _, handler,
+    sql::{
+        Config, Stores, Tx,
+        sqlx::{self, AssertSqlSafe, PgPool, Postgres, postgres::PgPoolOptions, raw_sql},
+    },
+};
+use convoke_testing::servers::{PgBouncer, PostgresServer};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::lab::{PATIENCE, reports};
+
+const TABLES: &str = "CREATE TABLE seen (state TEXT); CREATE ROLE tenant; GRANT ALL ON seen TO tenant";
+const LOOK: &str =
+    "INSERT INTO public.seen (state) SELECT concat_ws('|', current_setting('search_path'), current_user,
+    nullif(current_setting('app.tenant', true), ''), to_regclass('pg_temp.scratch'))";
+const HOOK: &str = "SET search_path = app, public; SET app.region = 'north'";
+const NOTHING: &str = "SELECT 1";
+
+/// Its handler notes the session's state, and then runs the statement. It prepares the statement if that has a parameter.
+#[derive(Debug, Clone, Serialize, Deserialize, Event)]
+#[event(name = "reads.ran.v1")]
+struct Ran(String);
+
+#[handler(projection = "sessions.v1")]
+async fn run(Ran(statement): Ran, mut tx: Tx<Postgres>) -> Handled {
+    raw_sql(LOOK).execute(&mut *tx).await.or_fault()?;
+    if statement.contains("$1") {
+        sqlx::query(AssertSqlSafe(statement)).bind("acme").execute(&mut *tx).await.or_fault()?;
+    } else {
+        raw_sql(AssertSqlSafe(statement)).execute(&mut *tx).await.or_fault()?;
+    }
+    Ok(())
+}
+
+async fn pool(url: &str, hook: &'static str) -> PgPool {
+    let hooked = PgPoolOptions::new().after_connect(move |connection, _| {
+        Box::pin(async move { raw_sql(hook).execute(connection).await.map(drop) })
+    });
+    let pool = hooked.connect(url).await.unwrap();
+    Stores::<Postgres>::migrate(&pool).await.unwrap();
+    raw_sql(TABLES).execute(&pool).await.unwrap();
+    pool
+}
+
+/// Starts a new projection, on new connections, with a backlog of these statements.
+async fn start(pool: &PgPool, statements: &[&str]) -> Node {
+    raw_sql("TRUNCATE seen, convoke_projections, convoke_history").execute(pool).await.unwrap();
+    let stores = Stores::connect_with(pool, Config::default().connections_max(5)).await.unwrap();
+    let app = || App::new("sessions").discover_in(&[]).stores(stores.clone()).state(stores.clone());
+    let publisher = app().keeps::<Ran>().start().await.unwrap();
+    for statement in statements {
+        publisher.mediator().publish(Ran((*statement).to_owned())).timeout(PATIENCE).await.unwrap();
+    }
+    publisher.stop().await;
+    app().function(run).start().await.unwrap()
+}
+
+/// Returns the different states that the events saw, if every other one runs this statement.
+async fn states(pool: &PgPool, statement: &str, events: usize) -> Vec<String> {
+    let node = start(pool, &[statement, NOTHING].repeat(events / 2)).await;
+    node.mediator().projections_settled(Instant::now() + PATIENCE).await.unwrap();
+    node.stop().await;
+    let mut states: Vec<String> = sqlx::query_scalar("SELECT state FROM seen").fetch_all(pool).await.unwrap();
+    assert_eq!(states.len(), events, "{statement}");
+    states.dedup();
+    states
+}
+
+async fn no_state_leaks(pool: &PgPool, search_path: &str) {
+    for statement in [
+        "SET LOCAL search_path = acme",
+        "SET search_path = acme",
+        "SET LOCAL ROLE tenant",
+        "SET SESSION AUTHORIZATION tenant",
+        "CREATE TEMP TABLE IF NOT EXISTS scratch (n INT) ON COMMIT DROP",
+        "CREATE TEMP TABLE scratch (n INT)",
+        "SELECT set_config('app.tenant', $1, true)",
+    ] {
+        assert_eq!(states(pool, statement, 4).await, [format!("{search_path}|convoke")], "{statement}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_event_starts_with_the_session_of_a_new_connection() {
+    let Some(server) = PostgresServer::builder().option("fsync", "off").start_or_skip("sessions").await
+    else {
+        return;
+    };
+    let pool = pool(&server.url(), HOOK).await;
+    no_state_leaks(&pool, "app, public").await;
+    let long = states(&pool, "SET LOCAL search_path = acme", 300).await;
+    assert_eq!(long, ["app, public|convoke"], "also in the batches after the first");
+
+    let defaults = "ALTER TABLE seen ADD tenant TEXT DEFAULT current_setting('app.tenant', true),
+        ADD region TEXT DEFAULT current_setting('app.region') CHECK (region = 'north')";
+    raw_sql(defaults).execute(&pool).await.unwrap();
+    assert_eq!(states(&pool, "SET LOCAL app.tenant = 'acme'", 4).await, ["app, public|convoke"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_event_starts_with_the_session_of_a_new_connection_behind_a_pooler() {
+    let Some(server) = PostgresServer::builder().option("fsync", "off").start_or_skip("sessions").await
+    else {
+        return;
+    };
+    let mut pooler = PgBouncer::builder(&server).option("default_pool_size", "60");
+    if PgBouncer::supports_prepared_statements() {
+        pooler = pooler.option("pool_mode", "transaction").option("max_prepared_statements", "200");
+    }
+    let Some(pooler) = pooler.start_or_skip("sessions").await else { return };
+    no_state_leaks(&pool(&pooler.url(), NOTHING).await, "\"$user\", public").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deferred_constraint_is_checked_after_each_event() {
+    let Some(server) = PostgresServer::start_or_skip("a deferred constraint").await else { return };
+    let pool = pool(&server.url(), NOTHING).await;
+    let tables = "CREATE TABLE parents (id INT PRIMARY KEY); CREATE TABLE children (id INT REFERENCES parents INITIALLY DEFERRED)";
+    raw_sql(tables).execute(&pool).await.unwrap();
+    let both = "INSERT INTO children VALUES (1); INSERT INTO parents VALUES (1)";
+    let node =
+        start(&pool, &[NOTHING, both, "INSERT INTO children VALUES (2)", "INSERT INTO parents VALUES (2)"])
+            .await;
+    reports(&node, "it has stopped: failed to apply event 3").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn handlers_that_leave_nothing_keep_their_batches_and_get_no_resets() {
+    let Some(server) = PostgresServer::builder().option("fsync", "off").start_or_skip("no resets").await
+    else {
+        return;
+    };
+    let pool = pool(&server.url(), HOOK).await;
+    // Every reset replaces the timeout, which the check of a batch ignores.
+    let note = "UPDATE seen SET state = current_setting('idle_in_transaction_session_timeout') WHERE state ~ 'convoke';
+        SET LOCAL idle_in_transaction_session_timeout = '1h'";
+    let node = start(&pool, &[note; 20]).await;
+    node.mediator().projections_settled(Instant::now() + PATIENCE).await.unwrap();
+    let unreset = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM seen WHERE state = '1h'");
+    assert!(unreset.fetch_one(&pool).await.unwrap() > 0);
+}
