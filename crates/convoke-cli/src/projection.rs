@@ -38,9 +38,18 @@ pub(crate) async fn run(
             let text = || wrapped(&format!("{name} continues. Skipped: {error}"), 0, WIDTH);
             printer.data(&json!({ "projection": name, "skipped": error }), text);
         }
+        ProjectionCommand::Accept { name, of } => {
+            let Some(reason) = open(of, settings).await?.accept(name).await? else {
+                return Err(CommandFailure::failed(format!(
+                    "nothing was accepted: the projection `{name}` is not incomplete"
+                )));
+            };
+            let text = || wrapped(&format!("{name} counts as complete. Accepted: {reason}"), 0, WIDTH);
+            printer.data(&json!({ "projection": name, "accepted": reason }), text);
+        }
         ProjectionCommand::Forget { name, yes: false, .. } => {
             return Err(CommandFailure::usage(format!(
-                "a node that runs `{name}` would apply every event again: make sure that none does, and confirm with --yes"
+                "a node that starts `{name}` would apply every event again: make sure that none runs it, and confirm with --yes"
             )));
         }
         ProjectionCommand::Forget { name, of, yes: true } => {
@@ -117,6 +126,11 @@ fn listing(projections: &[ProjectionStatus], of: &ProjectionFlags, settings: &Se
             format!("Deploy a fix, or run `convoke projection skip {name} --service {}`.", of.service);
         let _ = write!(text, "\n\n{}\n{advice}", wrapped(&format!("{name}: {error}"), 4, WIDTH));
     }
+    for (name, reason) in projections.iter().filter_map(|one| Some((&one.name, one.incomplete.as_ref()?))) {
+        let advice =
+            format!("If that does no harm, run `convoke projection accept {name} --service {}`.", of.service);
+        let _ = write!(text, "\n\n{}\n{advice}", wrapped(&format!("{name}: {reason}"), 4, WIDTH));
+    }
     text
 }
 
@@ -124,6 +138,7 @@ fn state(projection: &ProjectionStatus) -> String {
     match projection {
         ProjectionStatus { error: Some(_), .. } => "stopped".to_owned(),
         _ if age(projection) > ProjectionStatus::STALLED_AFTER => "stalled".to_owned(),
+        ProjectionStatus { has_caught_up: true, incomplete: Some(_), .. } => "incomplete".to_owned(),
         ProjectionStatus { has_caught_up: true, .. } => "built".to_owned(),
         ProjectionStatus { position, end, .. } => {
             format!("building {}%", position.saturating_mul(100).checked_div(*end).unwrap_or(0))

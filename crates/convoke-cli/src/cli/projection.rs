@@ -15,13 +15,20 @@ pub(crate) enum ProjectionCommand {
         #[command(flatten)]
         of: ProjectionFlags,
     },
+    /// Ends the reports that a projection, or the history of an event type, is incomplete. Your tables stay as they are.
+    Accept {
+        /// The name of the projection.
+        name: String,
+        #[command(flatten)]
+        of: ProjectionFlags,
+    },
     /// Removes the record of a version that no node runs any more. Your tables stay as they are.
     Forget {
         /// The name of the projection.
         name: String,
         #[command(flatten)]
         of: ProjectionFlags,
-        /// Confirms that no node runs this projection. Such a node would apply every event again.
+        /// Confirms that no node runs this projection. A node that starts it would apply every event again.
         #[arg(long)]
         yes: bool,
     },

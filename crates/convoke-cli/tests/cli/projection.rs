@@ -59,6 +59,7 @@ async fn is_listed_skipped_and_forgotten(url: &str) {
         "skip totals.v1 --service ledger",
     ]);
 
+    run(&["forget", "totals.v1", "--yes"]).ended(1).said(&["still runs `totals.v1`"]);
     run(&["skip", "totals.v2"]).ended(1).said(&["no projection `totals.v2`"]);
     run(&["skip", "totals.v1"]).ended(0).harmless().said(&["Skipped", "event 2"]);
     eventually("it goes on", async || {
@@ -78,6 +79,11 @@ async fn is_listed_skipped_and_forgotten(url: &str) {
     node.stop().await;
     run(&["forget", "totals.v1"]).ended(2).said(&["--yes"]);
     run(&["list"]).ended(0).said(&["3 of 3"]);
+    let mark = r#"UPDATE convoke_projections SET record = replace(record, '"node":', '"incomplete":"it lacks some","node":')"#;
+    database.execute(mark).await.expect("it responds");
+    run(&["list"]).ended(0).said(&["it lacks some", "accept totals.v1 --service ledger"]);
+    run(&["accept", "totals.v1"]).ended(0).said(&["Accepted: it lacks some"]);
+    run(&["accept", "totals.v1"]).ended(1).said(&["is not incomplete"]);
     run(&["forget", "totals.v1", "--yes"]).ended(0).said(&["was forgotten"]);
     run(&["forget", "totals.v1", "--yes"]).ended(1).said(&["no projection"]);
 }

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::{store::StoreError, transport::Position};
 use crate::BoxFuture;
 
-pub(crate) use record::{Obstacle, Place, ProjectionRecord};
+pub(crate) use record::{KEEPER, Obstacle, Place, ProjectionRecord};
 pub use status::{ProjectionAdmin, ProjectionStatus};
 
 /// The epoch of events that [`ProjectionStore::append`] numbers. No stream has it.

@@ -18,12 +18,13 @@ use tokio::{
     sync::{Notify, watch},
     time::{Instant, timeout},
 };
+use tracing::{error, warn};
 
 use crate::{
     BoxError,
     backend::{
         projection::{
-            LOCAL_EPOCH, Place, ProjectionKey, ProjectionRecord, ProjectionStatus, ProjectionStore,
+            LOCAL_EPOCH, Obstacle, Place, ProjectionKey, ProjectionRecord, ProjectionStatus, ProjectionStore,
         },
         report::ProblemKind,
         store::StoreError,
@@ -38,8 +39,9 @@ use crate::{
 pub(crate) use history::{HistoryWriter, KeptType};
 pub(crate) use set::Projections;
 
-/// The start of the name of the projection that keeps one event type.
-const KEEPER: &str = "history:";
+/// The error of a projection whose record was removed under a running node.
+const FORGOTTEN: &str = "its record was removed while this node ran it, and a rebuild would apply every event again: \
+    empty its tables and then restart the node, or deploy it under a new name";
 
 /// The pauses between reads of the position while a query waits for another node's writes.
 const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
@@ -68,8 +70,6 @@ pub(crate) struct Projection {
     outage: Mutex<Option<String>>,
     /// Why this node can never run it.
     failure: OnceLock<String>,
-    /// Set if this node built it from a stream or a history that lacks events.
-    late_start: OnceLock<String>,
 }
 
 impl Projection {
@@ -91,7 +91,10 @@ impl Projection {
 
     /// Reads the record and its version, and fails for good if the record belongs to other events.
     async fn load(&self) -> Result<Option<(ProjectionRecord, u64)>, StoreError> {
-        let Some(stored) = self.store.load(&self.key).await? else { return Ok(None) };
+        let Some(stored) = self.store.load(&self.key).await? else {
+            self.note_missing_record();
+            return Ok(None);
+        };
         let record = ProjectionRecord::decode(&stored)?;
         if record.events != self.names {
             let (name, before, now) = (self.name(), record.events.join(", "), self.names.join(", "));
@@ -112,8 +115,30 @@ impl Projection {
         Ok(Some((record, stored.version)))
     }
 
+    /// Given that there is no record, returns `true` if this node must not create one. The history ignores repeated events.
+    fn was_forgotten(&self) -> bool {
+        !self.is_keeper() && !self.known.borrow().events.is_empty()
+    }
+
+    /// Stops a forgotten projection on this node. It is no `failure`, because the restart of the node would rebuild it.
+    fn note_missing_record(&self) {
+        let obstacle =
+            Some(Obstacle { problem: FORGOTTEN.to_owned(), skip_to: Place::default(), is_gap: true });
+        if self.was_forgotten() && self.known.borrow().obstacle != obstacle {
+            error!(projection = self.name(), error = FORGOTTEN, "a projection has stopped");
+            self.known.send_modify(|known| known.obstacle = obstacle);
+        }
+    }
+
     /// Makes a committed record known to queries, health and metrics.
     fn announce(&self, record: &ProjectionRecord) {
+        if record.incomplete.is_some() && self.known.borrow().incomplete.is_none() {
+            warn!(
+                projection = self.name(),
+                reason = record.incomplete,
+                "a projection is incomplete, and its queries may be wrong"
+            );
+        }
         self.has_caught_up.store(record.has_caught_up, Ordering::Release);
         if self.known.borrow().updated != record.updated {
             *self.changed.lock() = Instant::now();
@@ -154,7 +179,7 @@ impl Projection {
         if let Some(failure) = self.failure.get() {
             return vec![Dependency { failed: true, ..problem(true, failure.clone()) }];
         }
-        let ProjectionStatus { position, end, has_caught_up, error, .. } = self.status();
+        let ProjectionStatus { position, end, has_caught_up, error, incomplete, .. } = self.status();
         let mut found = Vec::new();
         if self.is_read && !has_caught_up {
             found.push(problem(true, format!("it is being built, and is at event {position} of {end}")));
@@ -169,9 +194,10 @@ impl Projection {
         }
         found.extend(error.map(|error| problem(false, format!("it has stopped: {error}"))));
         found.extend(self.outage.lock().clone().map(|outage| problem(false, outage)));
-        found.extend(
-            self.late_start.get().map(|late| Dependency { past: true, ..problem(false, late.clone()) }),
-        );
+        // An incomplete history harms no query until a projection is built from it.
+        found.extend(incomplete.filter(|_| !self.is_keeper()).map(|reason| {
+            problem(false, format!("{reason}; if its tables are right, run `convoke projection accept`"))
+        }));
         found
     }
 }

@@ -4,6 +4,7 @@
 
 mod faults;
 mod fresh;
+mod incomplete;
 mod lab;
 mod newer_release;
 mod planted;
@@ -12,4 +13,5 @@ mod rebuilds;
 mod service;
 mod sessions;
 mod stalls;
+mod stopped;
 mod wiring;

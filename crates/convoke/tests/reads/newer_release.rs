@@ -20,7 +20,7 @@ async fn reports_newer(node: &Node, kind: &str) {
     reported.expect(&text);
 }
 
-async fn lab(store: &str, test: &str) -> Option<Lab> {
+pub(crate) async fn lab(store: &str, test: &str) -> Option<Lab> {
     match store {
         "nats" => Lab::nats(test).await,
         "redis" => Lab::redis(test).await,
@@ -44,4 +44,4 @@ macro_rules! on_stores {
         }
     };
 }
-use on_stores;
+pub(crate) use on_stores;

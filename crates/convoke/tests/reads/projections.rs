@@ -118,7 +118,7 @@ async fn events_that_the_stream_dropped_unread_stop_a_projection() {
 
     let new = lab.start(crate::service::v2("n2")).await;
     assert_eq!(fold(&new).await, Fold::of(6..8), "a new projection starts from what there is");
-    reports(&new, "it lacks those of the first 5 events").await;
+    reports(&new, "it may lack events: the stream has dropped its first 5").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

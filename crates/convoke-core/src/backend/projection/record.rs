@@ -17,6 +17,9 @@ use crate::{
 /// The format that this program writes and reads. Fields with defaults can be added without changing it.
 const FORMAT: u64 = 1;
 
+/// The start of the name of the projection that keeps one event type.
+pub(crate) const KEEPER: &str = "history:";
+
 /// A position that can be compared and stored. The default comes before every event.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Place {
@@ -45,6 +48,12 @@ pub(crate) struct ProjectionRecord {
     /// When the oldest event that waits was stored.
     pub(crate) behind_since: Option<u64>,
     pub(crate) obstacle: Option<Obstacle>,
+    /// The reason why it may lack events that no operator has skipped. A keeper's reason follows from the other fields.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) incomplete: Option<String>,
+    /// The value of `skipped` when an operator last accepted that it is incomplete.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) accepted: Option<u64>,
     pub(crate) node: String,
     pub(crate) updated: u64,
     #[serde(flatten)]
@@ -81,6 +90,22 @@ impl ProjectionRecord {
 
     pub(crate) fn encode(&self) -> String {
         serde_json::to_string(self).expect("the record has only strings and numbers")
+    }
+
+    /// For a keeper, returns the number of gaps that no operator has accepted.
+    pub(crate) fn open_gaps(&self) -> u64 {
+        self.skipped.saturating_sub(self.accepted.unwrap_or(0))
+    }
+
+    /// For a keeper, returns the reason why the history may lack events.
+    pub(crate) fn incomplete_history(&self) -> Option<String> {
+        match (self.open_gaps(), self.accepted, self.complete_since) {
+            (0, None, Some(since)) if since.sequence > 0 => {
+                Some(format!("it may lack events up to {since}, from before `keeps` was added"))
+            }
+            (0, ..) => None,
+            (gaps, ..) => Some(format!("it has {gaps} gaps")),
+        }
     }
 
     /// Moves past an obstacle.

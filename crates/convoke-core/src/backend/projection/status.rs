@@ -3,14 +3,14 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::{ProjectionKey, ProjectionRecord, ProjectionStore};
+use super::{KEEPER, ProjectionKey, ProjectionRecord, ProjectionStore};
 use crate::{
     backend::store::{StoreError, StoreErrorKind},
     base::clock::{millis, unix_ms},
 };
 
-/// How often a skip is tried while the projection's node changes the record.
-const SKIP_TRIES: u32 = 8;
+/// How often a change is tried while the projection's node changes the record.
+const CHANGE_TRIES: u32 = 32;
 
 /// Lists and repairs the projections of one service. It needs no running node.
 #[derive(Clone)]
@@ -44,6 +44,9 @@ pub struct ProjectionStatus {
     pub lag_ms: u64,
     /// The reason why the projection has stopped.
     pub error: Option<String>,
+    /// The reason why it may lack events, until an operator [accepts](ProjectionAdmin::accept) that.
+    #[serde(default)]
+    pub incomplete: Option<String>,
     /// The node that wrote the record.
     pub node: String,
     /// When it did, in milliseconds since 1970.
@@ -70,6 +73,11 @@ impl ProjectionStatus {
             has_caught_up: record.has_caught_up,
             lag_ms: record.behind_since.map(age).max(stalled).unwrap_or(0),
             error: record.obstacle.as_ref().map(|obstacle| obstacle.problem.clone()),
+            incomplete: if name.starts_with(KEEPER) {
+                record.incomplete_history()
+            } else {
+                record.incomplete.clone()
+            },
             node: record.node.clone(),
             updated_unix_ms: record.updated,
         }
@@ -101,19 +109,50 @@ impl ProjectionAdmin {
     /// # Errors
     /// Returns `Refused` if there is no such projection, and `Unavailable` if the store does not respond.
     pub async fn skip(&self, name: &str) -> Result<Option<String>, StoreError> {
-        let (key, mut target) = (ProjectionKey::new(&self.scope, name), None);
-        for _ in 0..SKIP_TRIES {
+        let mut target = None;
+        self.change(name, |record| {
+            // A retry must not skip a later event than the first try saw.
+            let is_same = *target.get_or_insert(record.position) == record.position;
+            let obstacle = record.obstacle.take().filter(|_| is_same)?;
+            record.pass(&obstacle);
+            Some(obstacle.problem)
+        })
+        .await
+    }
+
+    /// Ends the reports that a projection is incomplete, and returns their reason. Its tables do not change.
+    ///
+    /// For the name of a history, later rebuilds count as complete too. Returns `None`, and changes nothing, if the projection
+    /// is not incomplete.
+    ///
+    /// # Errors
+    /// Returns `Refused` if there is no such projection, `Conflict` if its writer is too busy, and `Unavailable` if the store does
+    /// not respond.
+    pub async fn accept(&self, name: &str) -> Result<Option<String>, StoreError> {
+        self.change(name, |record| {
+            let reason = ProjectionStatus::of(name, record).incomplete?;
+            (record.incomplete, record.accepted) = (None, Some(record.skipped));
+            Some(reason)
+        })
+        .await
+    }
+
+    /// Stores what `change` makes of a record, unless it returns `None`.
+    async fn change(
+        &self,
+        name: &str,
+        mut change: impl FnMut(&mut ProjectionRecord) -> Option<String>,
+    ) -> Result<Option<String>, StoreError> {
+        let key = ProjectionKey::new(&self.scope, name);
+        for _ in 0..CHANGE_TRIES {
             let Some(stored) = self.store.load(&key).await? else {
                 return Err(StoreError::refused(format!("the service has no projection `{name}`")));
             };
             let mut record = ProjectionRecord::decode(&stored)?;
-            // A retry must not skip a later event than the first try saw.
-            let is_same = *target.get_or_insert(record.position) == record.position;
-            let Some(obstacle) = record.obstacle.take().filter(|_| is_same) else { return Ok(None) };
-            record.pass(&obstacle);
+            let Some(problem) = change(&mut record) else { return Ok(None) };
             match self.store.save(&key, &record.encode(), Some(stored.version)).await {
                 Err(error) if error.kind() == StoreErrorKind::Conflict => {}
-                saved => return saved.map(|_| Some(obstacle.problem)),
+                saved => return saved.map(|_| Some(problem)),
             }
         }
         Err(StoreError::conflict())
@@ -121,7 +160,8 @@ impl ProjectionAdmin {
 
     /// Removes the record of a version that no node runs any more. Returns `false` if there was none.
     ///
-    /// It does not touch your tables. A node that starts with this name afterwards applies every event again.
+    /// It does not touch your tables. A node that starts with this name afterwards applies every event again. A node
+    /// that is running it stops the projection instead.
     ///
     /// # Errors
     /// Returns an error if the store does not respond, or if a newer release wrote the record.

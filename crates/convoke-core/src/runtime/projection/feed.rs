@@ -154,6 +154,10 @@ impl<'a> Feed<'a> {
         if record.position.sequence > range.last {
             return Err(rewound(record, range.last));
         }
+        // What counts as complete must miss nothing from here on.
+        if record.incomplete.is_none() && !self.projection.is_keeper() {
+            record.complete_since.get_or_insert(record.position);
+        }
         self.expected = record.last_read.filter(|(sequence, _)| *sequence >= range.first);
         let first = self.expected.map_or(record.position.sequence + 1, |(sequence, _)| sequence);
         let reader =
@@ -226,7 +230,7 @@ impl<'a> Feed<'a> {
             self.reader = None;
             events.retain(|event| event.place.sequence <= before);
         }
-        // A stream that is full drops its oldest events all the time, so a new projection gets a head start.
+        // A stream that is full drops its oldest events all the time, so a projection that starts late gets a head start.
         if self.read >= BATCH_MAX {
             record.complete_since.get_or_insert(record.position);
         }

@@ -3,13 +3,13 @@
 //! The lease only saves work. Safety comes from the record's version, which every batch checks.
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, error, warn};
 use uuid::Uuid;
 
 use super::{
     Projection,
-    writer::{Halt, Writer},
+    writer::{HEARTBEAT, Halt, Writer},
 };
 use crate::{
     backend::store::Claim,
@@ -52,19 +52,24 @@ impl Projection {
                 continue;
             };
             let lease = node.leases.hold(key.clone(), grant, node.config.handler_timeout);
-            {
+            let backoff = {
                 let writing = pin!(self.write(&node, &mut writer));
                 tokio::select! {
                     biased;
-                    () = node.stopping() => {}
-                    ended = lease.guard(writing) => if ended.is_none() {
+                    () = node.stopping() => None,
+                    ended = lease.guard(writing) => ended.unwrap_or_else(|| {
                         warn!(projection = self.name(), "lost the lease of a projection; another node may continue it");
-                    },
+                        None
+                    }),
                 }
-            }
+            };
             drop(lease);
             node.release_claim(&key, grant.holder, Duration::ZERO).await;
-            node.pause(HAND_OVER_PAUSE).await;
+            // A node that backs off returns for each heartbeat, so that `forget` sees it.
+            tokio::select! {
+                () = node.pause(backoff.map_or(HAND_OVER_PAUSE, |backoff| backoff.min(HEARTBEAT))) => {}
+                () = self.unblocked(), if backoff.is_some() => {}
+            }
         }
     }
 
@@ -89,8 +94,9 @@ impl Projection {
 
     /// Applies events, and begins again from the stored record after each problem.
     ///
-    /// It returns at an outage. This node may be able to renew its lease and yet be cut off from the broker.
-    async fn write(&self, node: &NodeInner, writer: &mut Writer<'_>) {
+    /// At an obstacle it returns the time until its retry, because another node may have the fix. At an outage it returns `None`,
+    /// because this node may be able to renew its lease and yet be cut off from the broker.
+    async fn write(&self, node: &NodeInner, writer: &mut Writer<'_>) -> Option<Duration> {
         while self.failure.get().is_none() {
             let halt = match writer.session().await {
                 Halt::Obstacle(obstacle) => match writer.stop_at(&obstacle).await {
@@ -100,9 +106,13 @@ impl Projection {
                 },
                 halt => halt,
             };
-            writer.failures = writer.failures.saturating_add(1);
+            writer.failures = writer.failures.saturating_add(u32::from(!matches!(halt, Halt::Waiting(_))));
             let (projection, attempts) = (self.name(), writer.failures);
             match halt {
+                Halt::Waiting(backoff) => {
+                    *self.outage.lock() = None;
+                    return Some(backoff);
+                }
                 Halt::Obstacle(obstacle) => {
                     error!(
                         projection,
@@ -110,7 +120,9 @@ impl Projection {
                         error = obstacle.problem,
                         "a projection has stopped; retrying"
                     );
-                    let _ = timeout(node.backoff(node.config.backoff, attempts), self.skipped()).await; // retry either way
+                    let backoff = node.backoff(node.config.backoff, attempts);
+                    writer.retry_at = Instant::now() + backoff;
+                    return Some(backoff);
                 }
                 // An operator or a previous writer has changed the record, or a connection was replaced.
                 Halt::Outage(error) if attempts == 1 && writer.progressed.elapsed() < INTERRUPTION_MAX => {
@@ -121,18 +133,18 @@ impl Projection {
                         warn!(projection, failures, error, "failed to continue a projection; retrying");
                     }
                     *self.outage.lock() = Some(format!("it cannot continue: {error}"));
-                    return;
+                    return None;
                 }
             }
         }
+        None
     }
 
-    /// Waits until an operator has removed the obstacle.
-    async fn skipped(&self) {
+    /// Waits until an operator or another node has removed the obstacle.
+    async fn unblocked(&self) {
         loop {
             sleep(FOLLOW_EVERY).await;
-            if self.load().await.is_ok_and(|found| found.is_none_or(|(record, _)| record.obstacle.is_none()))
-            {
+            if self.load().await.is_ok() && self.known.borrow().obstacle.is_none() {
                 return;
             }
         }

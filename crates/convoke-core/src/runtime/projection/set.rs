@@ -12,9 +12,9 @@ use tokio::{
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-use super::{HistoryWriter, KEEPER, KeptType, Projection, follows_a_stream};
+use super::{HistoryWriter, KeptType, Projection, follows_a_stream};
 use crate::{
-    backend::projection::{ProjectionAdmin, ProjectionKey},
+    backend::projection::{KEEPER, ProjectionAdmin, ProjectionKey},
     base::sync::Mutex,
     message::start_error::Error,
     runtime::{
@@ -75,7 +75,6 @@ impl Projections {
                 wanted: Notify::new(),
                 outage: Mutex::default(),
                 failure: OnceLock::new(),
-                late_start: OnceLock::new(),
             })
         };
         let own = handlers.into_iter();

@@ -40,8 +40,8 @@ const ONE_WRITER_BATCH_TIME_MAX: Duration = Duration::from_millis(20);
 const BATCH_TIME_PER_OVERHEAD: u32 = 4;
 /// The limit of that extension.
 const SLOW_BATCH_TIME_MAX: Duration = Duration::from_secs(1);
-/// How often an idle writer updates its record, so that others can tell it from a blocked one.
-const HEARTBEAT: Duration = Duration::from_secs(2);
+/// How often an idle or stopped writer updates its record, so that others can tell it from a blocked one.
+pub(super) const HEARTBEAT: Duration = Duration::from_secs(2);
 /// The longest error that a record holds, in characters.
 const PROBLEM_CHARS_MAX: usize = 2000;
 
@@ -51,6 +51,8 @@ pub(super) enum Halt {
     Obstacle(Obstacle),
     /// The store or the broker failed, or another writer has changed the record.
     Outage(String),
+    /// The projection has stopped, and no retry is due for this long.
+    Waiting(Duration),
 }
 
 impl From<StoreError> for Halt {
@@ -77,6 +79,8 @@ pub(super) struct Writer<'a> {
     /// The number of halts since the last progress.
     pub(super) failures: u32,
     pub(super) progressed: Instant,
+    /// The time before which this node does not retry an obstacle.
+    pub(super) retry_at: Instant,
 }
 
 impl<'a> Writer<'a> {
@@ -89,6 +93,7 @@ impl<'a> Writer<'a> {
             overhead: Duration::ZERO,
             failures: 0,
             progressed: Instant::now(),
+            retry_at: Instant::now(),
         }
     }
 
@@ -101,15 +106,20 @@ impl<'a> Writer<'a> {
     async fn apply_all(&mut self) -> Result<Infallible, Halt> {
         match self.projection.load().await? {
             Some(stored) => (self.record, self.version) = stored,
+            None if self.projection.was_forgotten() => return Err(Halt::Waiting(HEARTBEAT)),
             None => self.save(ProjectionRecord::new(&self.projection.names), None).await?,
+        }
+        let backoff = self.retry_at.saturating_duration_since(Instant::now());
+        if self.record.obstacle.is_some() && !backoff.is_zero() {
+            self.save_if_due(self.record.clone()).await?;
+            return Err(Halt::Waiting(backoff));
         }
         let mut feed = Feed::new(self.projection, self.node);
         loop {
             let mut record = self.record.clone();
             let events = feed.next(&mut record).await?;
-            let is_due = unix_ms().abs_diff(record.updated) >= millis(HEARTBEAT);
-            if events.is_empty() && (is_due || record != self.record) {
-                self.save(record.clone(), Some(self.version)).await?;
+            if events.is_empty() {
+                self.save_if_due(record.clone()).await?;
             }
             if events.is_empty() && record.obstacle.is_none() && feed.is_idle(record.position) {
                 self.note_progress();
@@ -133,13 +143,19 @@ impl<'a> Writer<'a> {
             record.pass(obstacle);
             self.save(record, Some(self.version)).await?;
             self.node.gaps.report_lost(&self.node.identity.node, self.projection.name(), &obstacle.problem);
-        } else if record.obstacle.as_ref() != Some(obstacle) {
+        } else {
             record.obstacle = Some(obstacle.clone());
             record.behind_since.get_or_insert_with(unix_ms);
-            self.save(record, Some(self.version)).await?;
+            self.save_if_due(record).await?;
         }
         *self.projection.outage.lock() = None;
         Ok(())
+    }
+
+    /// Stores the record if it has changed, or if a heartbeat is due.
+    async fn save_if_due(&mut self, record: ProjectionRecord) -> Result<(), Halt> {
+        let is_due = record != self.record || unix_ms().abs_diff(record.updated) >= millis(HEARTBEAT);
+        if is_due { self.save(record, Some(self.version)).await } else { Ok(()) }
     }
 
     async fn save(&mut self, mut record: ProjectionRecord, expected: Option<u64>) -> Result<(), Halt> {

@@ -2,13 +2,12 @@
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, timeout};
-use tracing::warn;
 
 use super::{BATCH_MAX, FedEvent, Feed, LOOK_EVERY, SHORT_ROUND, gap, replaced};
 use crate::{
-    backend::projection::{HistoryPage, LOCAL_EPOCH, Place, ProjectionKey, ProjectionRecord},
+    backend::projection::{HistoryPage, KEEPER, LOCAL_EPOCH, Place, ProjectionKey, ProjectionRecord},
     runtime::projection::{
-        KEEPER, Projection,
+        Projection,
         history::{check_format, event_of},
         writer::Halt,
     },
@@ -18,6 +17,8 @@ use crate::{
 struct Coverage {
     since: Place,
     until: Place,
+    /// True if the history lacks nothing before `since` either, or an operator has accepted what it lacks.
+    is_whole: bool,
 }
 
 impl Feed<'_> {
@@ -47,37 +48,34 @@ impl Feed<'_> {
                 return Err(gap(problem, resumes.map_or(start, |kept| kept.since)));
             }
         };
+        let coverage = coverage.filter(|kept| start <= kept.until);
+        let has_all = start.sequence == 0 || coverage.as_ref().is_some_and(|kept| kept.is_whole);
+        if record.complete_since.is_none() && !has_all && !self.projection.is_keeper() {
+            record.incomplete = Some(format!(
+                "it may lack events: the stream has dropped its first {start}, and the history does not cover them"
+            ));
+        }
         let events = if self.projection.is_keeper() { Vec::new() } else { self.page(record, until).await? };
         self.has_more = true;
         if events.is_empty() {
             (record.position, record.last_read, record.obstacle) = (until, None, None);
-            if coverage.is_some_and(|kept| kept.since <= start && start <= kept.until) {
+            if start.sequence == 0 || coverage.is_some_and(|kept| kept.since <= start) {
                 record.complete_since.get_or_insert(until);
-            } else if record.complete_since.is_none() && start.sequence > 0 && !self.projection.is_keeper() {
-                self.projection.late_start.get_or_init(|| {
-                    warn!(projection = self.projection.name(), dropped = start.sequence, "a new projection may lack older events, which the stream no longer retains");
-                    format!("it lacks those of the first {start} events that were not kept: the stream has dropped them")
-                });
             }
         }
         Ok(events)
     }
 
-    /// Reports a projection that was just built although the history of its events has gaps.
+    /// Marks a projection as incomplete if it was just built, and the history of its events has gaps.
     pub(super) async fn note_gaps(&self, record: &mut ProjectionRecord) -> Result<(), Halt> {
         let mut gaps = 0;
         for name in self.projection.names.iter().filter(|_| !self.projection.is_keeper()) {
-            gaps += self.keeper(name).await?.map_or(0, |keeper| keeper.skipped);
+            gaps += self.keeper(name).await?.map_or(0, |keeper| keeper.open_gaps());
         }
         if gaps > 0 {
             record.skipped += gaps;
-            warn!(
-                projection = self.projection.name(),
-                gaps, "a new projection may lack events, because the history has gaps"
-            );
-            self.projection
-                .late_start
-                .get_or_init(|| format!("it may lack events: it was built from a history with {gaps} gaps"));
+            record.incomplete =
+                Some(format!("it may lack events: it was built from a history with {gaps} gaps"));
         }
         Ok(())
     }
@@ -93,12 +91,13 @@ impl Feed<'_> {
     async fn coverage(&self) -> Result<Option<Coverage>, Halt> {
         let mut all: Option<Coverage> = None;
         for name in self.projection.names.iter().filter(|_| !self.projection.is_keeper()) {
-            let Some(ProjectionRecord { complete_since: Some(since), position: until, .. }) =
+            let Some(keeper @ ProjectionRecord { complete_since: Some(since), position: until, .. }) =
                 self.keeper(name).await?
             else {
                 return Ok(None);
             };
-            let all = all.get_or_insert(Coverage { since, until });
+            let all = all.get_or_insert(Coverage { since, until, is_whole: true });
+            all.is_whole &= keeper.incomplete_history().is_none();
             (all.since, all.until) = (all.since.max(since), all.until.min(until));
         }
         Ok(all)
