@@ -1,7 +1,7 @@
 //! The store of projections: their records here, and their batches, history and tables in the modules below.
 mod batch;
 mod history;
-mod session_reset;
+mod session;
 pub(crate) mod tables;
 
 use std::{collections::HashSet, sync::OnceLock, time::Duration};
@@ -27,7 +27,7 @@ use crate::{
     statement::Statement,
 };
 use batch::SqlBatch;
-use session_reset::SessionReset;
+use session::CleanSession;
 
 static LOAD: Statement =
     Statement::new("SELECT version, name, record FROM convoke_projections WHERE scope = $1 AND name = $2");
@@ -58,8 +58,8 @@ pub(crate) struct ProjectionState {
     /// The time before which no batch takes SQLite's only writer.
     rests_until: Mutex<Option<Instant>>,
     /// Read before the first batch on Postgres. SQLite has no settings that end with a transaction.
-    session_reset: OnceLock<SessionReset>,
-    /// The projections whose handlers were found to change their session.
+    clean_session: OnceLock<CleanSession>,
+    /// The projections whose handlers were found to change their session. Their batches have one event.
     changing_sessions: Mutex<HashSet<ProjectionKey>>,
 }
 

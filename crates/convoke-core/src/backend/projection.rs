@@ -91,13 +91,12 @@ pub trait ProjectionBatch: Send {
     /// The store's handler argument finds it in [`Context::lent_transaction`](crate::Context::lent_transaction). A handler
     /// must not be able to commit or roll back the batch.
     fn lend(&self) -> Arc<dyn Any + Send + Sync>;
-    /// Separates the handlers of two events. Core calls it before each applied event but the first.
+    /// Returns `true` if one more event may share the transaction. Core asks before each applied event but the first.
     ///
-    /// Settings and other state that handlers leave in the transaction must not reach the next event. Either remove them here, or
-    /// fail this call or `commit` with `Refused`, after which core applies the events one at a time. The default does nothing. If
-    /// your batch wraps another one, forward this method too.
-    fn next_event(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
-        Box::pin(std::future::ready(Ok(())))
+    /// Settings that a handler leaves in the transaction must not reach the next event. If you notice them too late, fail `commit`
+    /// with `Refused`. Core then applies those events one at a time.
+    fn admit_event(&mut self) -> bool {
+        true
     }
     /// Adds events to the history at their positions. It ignores an event whose ID or position is already kept.
     fn keep<'a>(&'a mut self, events: &'a [KeptEvent]) -> BoxFuture<'a, Result<(), StoreError>>;

@@ -73,7 +73,7 @@ impl SqlDatabase for Postgres {
         has_lateral: true,
         beside_tables: "SELECT set_config('search_path', relnamespace::regnamespace::text, true)
             FROM pg_class WHERE oid = to_regclass('convoke_schema');",
-        end_batch: "CLOSE projection_batch; CLOSE ALL",
+        end_batch: "CLOSE projection_batch",
         // Small tables are counted, because the statistics lag.
         history_size: "SELECT greatest(reltuples::bigint, (SELECT count(*) FROM (SELECT FROM convoke_history LIMIT 100000) AS head)),
             pg_total_relation_size(oid) FROM pg_class WHERE oid = to_regclass('convoke_history')",

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tracing::info;
 use uuid::Uuid;
 
-use super::{REPLACE, history::insert_events, key_values, number, session_reset::SessionReset};
+use super::{REPLACE, history::insert_events, key_values, number, session::CleanSession};
 use crate::{
     Stores,
     connection::{LaneConnection, within},
@@ -57,10 +57,9 @@ pub(super) struct SqlBatch<D: SqlDatabase> {
     /// The hexadecimal prefix of this projection's entries in `convoke_applied`.
     tag: String,
     began: Instant,
-    /// The statements that reset the session. Empty on SQLite.
-    reset: String,
-    resets_between_events: bool,
-    /// True if an event has followed another one without a reset.
+    /// True if this projection's handlers change their session.
+    is_single: bool,
+    /// True if an event has followed another one.
     has_shared_session: bool,
 }
 
@@ -74,18 +73,13 @@ impl<D: SqlDatabase> SqlBatch<D> {
         stores.require_projection_tables().await?;
         let mut connection = acquire(stores).await.map_err(store_error)?;
         let (began, state) = (Instant::now(), &stores.inner.projections);
-        if !D::ONE_WRITER && state.session_reset.get().is_none() {
-            let read = SessionReset::of(&mut connection).await;
+        if !D::ONE_WRITER && state.clean_session.get().is_none() {
+            let read = CleanSession::of(&mut connection).await;
             let read = connection.noted(read).map_err(store_error)?;
-            state.session_reset.get_or_init(|| read);
+            state.clean_session.get_or_init(|| read);
         }
-        let session = state.session_reset.get();
-        let reset = session.map(|session| session.statements(idle_max) + ";").unwrap_or_default();
-        let resets_between_events = session.is_some_and(|session| session.is_always_needed)
-            || state.changing_sessions.lock().contains(key);
-        // The first event finds the same session as the others, also behind a pooler.
-        let begin = format!("{}; {reset}", D::begin_batch(idle_max).as_str());
-        connection.begin(AssertSqlSafe(begin).into_sql_str()).await.map_err(store_error)?;
+        let is_single = state.changing_sessions.lock().contains(key);
+        connection.begin(D::begin_batch(idle_max)).await.map_err(store_error)?;
         let tag = lock(&mut connection, key, version).await?;
         let transaction = HandlerTransaction::lending(stores, connection);
         Ok(Self {
@@ -95,8 +89,7 @@ impl<D: SqlDatabase> SqlBatch<D> {
             version,
             tag,
             began,
-            reset,
-            resets_between_events,
+            is_single,
             has_shared_session: false,
         })
     }
@@ -138,7 +131,7 @@ impl<D: SqlDatabase> SqlBatch<D> {
             .replace("{list}", list.trim_start_matches(','))
     }
 
-    /// Resets the session and stores the IDs. Returns `false` if an event may have seen what an earlier one left in the session.
+    /// Stores the IDs. Returns `false` if an event may have seen what an earlier one left in the session.
     async fn end_events(
         &self,
         connection: &mut LaneConnection<D>,
@@ -147,11 +140,10 @@ impl<D: SqlDatabase> SqlBatch<D> {
     ) -> Result<bool, sqlx::Error> {
         let add = self.with_entries(connection, &ADD_APPLIED, applied);
         let add = add.replace("{retention}", &millis(retention).to_string());
-        let session = self.stores.inner.projections.session_reset.get().filter(|_| self.has_shared_session);
-        let check = session.map(|_| SessionReset::check() + ";").unwrap_or_default();
-        let mut rows =
-            execute(connection, format!("{}; {check} {} {add}", D::DIALECT.end_batch, self.reset)).await?;
-        Ok(session.is_none_or(|session| rows.first_mut().is_some_and(|row| session.is_unchanged(row))))
+        let clean = self.stores.inner.projections.clean_session.get().filter(|_| self.has_shared_session);
+        let check = clean.map_or("", |clean| &clean.check);
+        let mut rows = execute(connection, format!("{check} {}; {add}", D::DIALECT.end_batch)).await?;
+        Ok(clean.is_none_or(|clean| rows.first_mut().is_some_and(|row| clean.matches(row))))
     }
 
     async fn write_and_commit(
@@ -187,16 +179,9 @@ impl<D: SqlDatabase> ProjectionBatch for SqlBatch<D> {
         Arc::clone(&self.transaction) as _
     }
 
-    fn next_event(&mut self) -> BoxFuture<'_, Result<(), StoreError>> {
-        Box::pin(async move {
-            if !self.resets_between_events {
-                self.has_shared_session = true;
-                return Ok(());
-            }
-            let mut connection = self.take_connection()?;
-            let reset = execute(&mut connection, self.reset.clone()).await;
-            self.give_back(connection, reset.map(drop))
-        })
+    fn admit_event(&mut self) -> bool {
+        self.has_shared_session = !self.is_single;
+        self.has_shared_session
     }
 
     fn keep<'a>(&'a mut self, events: &'a [KeptEvent]) -> BoxFuture<'a, Result<(), StoreError>> {
@@ -220,7 +205,7 @@ impl<D: SqlDatabase> ProjectionBatch for SqlBatch<D> {
                 Ok(false) => {
                     info!(
                         projection = self.key.name,
-                        "a projection's handlers change their session; resetting it after each event"
+                        "a projection's handlers change their session; applying each event in its own transaction"
                     );
                     self.stores.inner.projections.changing_sessions.lock().insert(self.key.clone());
                     return Err(StoreError::refused(

@@ -1,4 +1,4 @@
-//! What a projection's handler leaves in its Postgres session reaches no other event, wherever a batch ends.
+//! What a projection's handler leaves in its Postgres transaction reaches no other event, wherever a batch ends.
 use convoke::{
     App, Event, Handled, Node, OrFault as _, handler,
     sql::{
@@ -12,7 +12,8 @@ use tokio::time::Instant;
 
 use crate::lab::{PATIENCE, reports};
 
-const TABLES: &str = "CREATE TABLE seen (state TEXT); CREATE ROLE tenant; GRANT ALL ON seen TO tenant";
+const TABLES: &str =
+    "CREATE TABLE seen (state TEXT); CREATE ROLE tenant; GRANT ALL ON ALL TABLES IN SCHEMA public TO tenant";
 const LOOK: &str =
     "INSERT INTO public.seen (state) SELECT concat_ws('|', current_setting('search_path'), current_user,
     nullif(current_setting('app.tenant', true), ''), to_regclass('pg_temp.scratch'))";
@@ -72,11 +73,9 @@ async fn states(pool: &PgPool, statement: &str, events: usize) -> Vec<String> {
 async fn no_state_leaks(pool: &PgPool, search_path: &str) {
     for statement in [
         "SET LOCAL search_path = acme",
-        "SET search_path = acme",
         "SET LOCAL ROLE tenant",
-        "SET SESSION AUTHORIZATION tenant",
+        "SET LOCAL SESSION AUTHORIZATION tenant",
         "CREATE TEMP TABLE IF NOT EXISTS scratch (n INT) ON COMMIT DROP",
-        "CREATE TEMP TABLE scratch (n INT)",
         "SELECT set_config('app.tenant', $1, true)",
     ] {
         assert_eq!(states(pool, statement, 4).await, [format!("{search_path}|convoke")], "{statement}");
@@ -84,7 +83,7 @@ async fn no_state_leaks(pool: &PgPool, search_path: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_event_starts_with_the_session_of_a_new_connection() {
+async fn a_setting_of_the_transaction_reaches_no_other_event() {
     let Some(server) = PostgresServer::builder().option("fsync", "off").start_or_skip("sessions").await
     else {
         return;
@@ -94,6 +93,9 @@ async fn each_event_starts_with_the_session_of_a_new_connection() {
     let long = states(&pool, "SET LOCAL search_path = acme", 300).await;
     assert_eq!(long, ["app, public|convoke"], "also in the batches after the first");
 
+    let hooked = "UPDATE seen SET state = 'lost' WHERE current_setting('app.region') <> 'north'; SET LOCAL ROLE tenant";
+    assert_eq!(states(&pool, hooked, 4).await, ["app, public|convoke"], "the hook's variable stays");
+
     let defaults = "ALTER TABLE seen ADD tenant TEXT DEFAULT current_setting('app.tenant', true),
         ADD region TEXT DEFAULT current_setting('app.region') CHECK (region = 'north')";
     raw_sql(defaults).execute(&pool).await.unwrap();
@@ -101,7 +103,7 @@ async fn each_event_starts_with_the_session_of_a_new_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_event_starts_with_the_session_of_a_new_connection_behind_a_pooler() {
+async fn a_setting_of_the_transaction_reaches_no_other_event_behind_a_pooler() {
     let Some(server) = PostgresServer::builder().option("fsync", "off").start_or_skip("sessions").await
     else {
         return;
@@ -128,17 +130,17 @@ async fn a_deferred_constraint_is_checked_after_each_event() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn handlers_that_leave_nothing_keep_their_batches_and_get_no_resets() {
-    let Some(server) = PostgresServer::builder().option("fsync", "off").start_or_skip("no resets").await
+async fn handlers_that_leave_nothing_keep_their_batches() {
+    let Some(server) = PostgresServer::builder().option("fsync", "off").start_or_skip("whole batches").await
     else {
         return;
     };
     let pool = pool(&server.url(), HOOK).await;
-    // Every reset replaces the timeout, which the check of a batch ignores.
+    // Every batch replaces the timeout, which its check ignores.
     let note = "UPDATE seen SET state = current_setting('idle_in_transaction_session_timeout') WHERE state ~ 'convoke';
         SET LOCAL idle_in_transaction_session_timeout = '1h'";
     let node = start(&pool, &[note; 20]).await;
     node.mediator().projections_settled(Instant::now() + PATIENCE).await.unwrap();
-    let unreset = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM seen WHERE state = '1h'");
-    assert!(unreset.fetch_one(&pool).await.unwrap() > 0);
+    let shared = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM seen WHERE state = '1h'");
+    assert!(shared.fetch_one(&pool).await.unwrap() > 0);
 }

@@ -262,13 +262,13 @@ impl<'a> Writer<'a> {
         let has_one_writer = self.node.stores.inbox.has_one_writer();
         let until = Instant::now() + batch_time(has_one_writer, self.overhead, self.node.config.lease);
         let (transaction, mut count, mut ids) = (batch.lend(), 0, Vec::new());
-        let mut previous = None;
+        let mut is_first = true;
         for fed in events {
             let (event, id) =
                 (fed.event.as_ref().map_err(|problem| obstacle(fed, problem))?, repeatable(fed));
             if id.is_none_or(|id| applied.insert(id)) {
-                if let Some(previous) = previous.replace(fed) {
-                    batch.next_event().await.map_err(|error| self.halt_of(previous, error))?;
+                if !std::mem::take(&mut is_first) && !batch.admit_event() {
+                    break;
                 }
                 self.apply(fed, event, &transaction).await?;
                 ids.extend(id);
