@@ -12,22 +12,33 @@ use crate::{
 
 /// The shortest interval that a node claims. It bounds the calls to the store at high rates.
 pub(crate) const INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// A lease lasts this many times as long as the previous claim took, so that a slow store costs a fifth of the rate.
+const LEASE_PER_LATENCY: u32 = 4;
+/// The longest lease of several intervals. Other nodes wait for it, even if its holder has nothing to run.
+const LONG_LEASE_MAX: Duration = Duration::from_secs(1);
 
 /// Paces a handler's runs across nodes.
 ///
-/// The rate is one claim that is never released. Its lease is an interval, and its holder may start that interval's
-/// runs.
+/// The rate is one claim that is never released. Its lease is an interval, or several if the store is slow, and its holder
+/// may start their runs.
 pub(super) struct Rate {
     subject: String,
     pub(super) interval: Duration,
     runs_per_interval: u32,
     /// Runs queue for this lock, so only one of them asks the store.
-    claimed: Mutex<Option<ClaimedInterval>>,
+    claimed: Mutex<Option<ClaimedIntervals>>,
 }
 
-struct ClaimedInterval {
+/// The intervals count from the store's reply, because the first may be over by then if counted from the request.
+struct ClaimedIntervals {
+    /// The end of the current interval.
     ends: Instant,
     runs_left: u32,
+    intervals_left: u32,
+    /// When a new request would reach the store at the end of the lease.
+    claim_again: Instant,
+    /// How long the claim took.
+    latency: Duration,
 }
 
 impl Rate {
@@ -49,17 +60,36 @@ impl Rate {
     /// Waits until another run may start.
     pub(super) async fn wait(&self, node: &NodeInner, waiter: Waiter) -> Result<(), DeliveryError> {
         let mut claimed = self.claimed.lock().await;
-        if let Some(interval) = claimed.as_mut().filter(|interval| Instant::now() < interval.ends) {
-            if interval.runs_left > 0 {
-                interval.runs_left -= 1;
-                return Ok(());
+        let mut intervals = 1;
+        if let Some(claimed) = claimed.as_mut() {
+            loop {
+                if claimed.runs_left > 0 && Instant::now() < claimed.ends {
+                    claimed.runs_left -= 1;
+                    return Ok(());
+                }
+                if claimed.intervals_left == 0 {
+                    break;
+                }
+                sleep_until(claimed.ends).await;
+                claimed.ends += self.interval;
+                (claimed.runs_left, claimed.intervals_left) =
+                    (self.runs_per_interval, claimed.intervals_left - 1);
             }
-            sleep_until(interval.ends).await;
+            if Instant::now() < claimed.claim_again {
+                sleep_until(claimed.claim_again).await;
+            }
+            let lease = LONG_LEASE_MAX.min(claimed.latency * LEASE_PER_LATENCY);
+            intervals = u32::try_from(lease.as_millis() / self.interval.as_millis()).unwrap_or(1).max(1);
         }
-        let grant = node.claim_limit(&node.limit_key("rate", &self.subject), self.interval, waiter).await?;
-        *claimed = Some(ClaimedInterval {
-            ends: grant.since + self.interval,
+        let lease = self.interval * intervals;
+        let grant = node.claim_limit(&node.limit_key("rate", &self.subject), lease, waiter).await?;
+        let now = Instant::now();
+        *claimed = Some(ClaimedIntervals {
+            ends: now + self.interval,
             runs_left: self.runs_per_interval - 1,
+            intervals_left: intervals - 1,
+            claim_again: grant.since + lease,
+            latency: now - grant.since,
         });
         Ok(())
     }

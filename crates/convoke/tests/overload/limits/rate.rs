@@ -1,12 +1,18 @@
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use convoke::{
-    Command, Event, Executed, Failure, Handled, Outcome, SendError, Service, State, behavior::Retry, handler,
-    handlers,
+    Command, Event, Executed, Failure, Handled, Outcome, SendError, Service, State,
+    backend::store::{Claim, ClaimKey, Claimed, StoreError},
+    behavior::Retry,
+    handler, handlers,
+    in_process::stores_in_process,
 };
-use convoke_testing::TestApp;
+use convoke_testing::{
+    TestApp,
+    hooks::{Call, Hooks, hooked_stores},
+};
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::{SECOND, Starts};
 
@@ -88,6 +94,32 @@ async fn a_high_rate_of_a_group_is_exceeded_by_at_most_the_runs_of_100_ms() {
     starts.reach(600).await;
     let most = most_within(SECOND, &starts.times());
     assert!((180..=220).contains(&most), "{most}");
+}
+
+/// A store whose claims take 150 ms in each direction.
+struct SlowClaims;
+
+impl Hooks for SlowClaims {
+    async fn claim(&self, _: &ClaimKey, _: Claim, call: Call<'_, Claimed>) -> Result<Claimed, StoreError> {
+        sleep(Duration::from_millis(150)).await;
+        let claimed = call.await;
+        sleep(Duration::from_millis(150)).await;
+        claimed
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_store_leaves_three_quarters_of_a_rate() {
+    let starts = Starts::default();
+    let app = starts.app().service(Welcomes { starts: starts.clone() });
+    let node = app.stores(hooked_stores(stores_in_process(), Arc::new(SlowClaims))).start().await.unwrap();
+    for _ in 0..1500 {
+        node.mediator().publish(SignedUp).await.unwrap();
+    }
+    starts.reach(1500).await;
+    let times = starts.times();
+    assert!(times[1499] - times[0] <= 10 * SECOND, "{:?}", times[1499] - times[0]);
+    assert!(most_within(SECOND, &times) <= 220);
 }
 
 #[tokio::test(start_paused = true)]
