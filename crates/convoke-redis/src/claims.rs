@@ -158,14 +158,14 @@ impl Stores {
     /// The command that writes the record of a first attempt unless the key has one. `lua/claim_record.lua` describes the text.
     fn set_nx_claim(&self, key: &ClaimKey, claim: Claim, fence: u64) -> Cmd {
         let Claim { owner, message_id, fingerprint, lease } = claim;
-        let (holder, abandoned_ms) =
-            (HolderText(ClaimHolder { owner, fence }), ms(self.inner.abandoned_retention));
+        let (holder, lease, abandoned_ms) =
+            (HolderText(ClaimHolder { owner, fence }), ms(lease), ms(self.inner.abandoned_retention));
         let mut set = command_with_room();
         set.arg("SET").arg(self.inner.keys.claim(key));
         set.write_arg_fmt(format_args!(
-            "running {holder} 1 {fingerprint:032x} {message_id} {abandoned_ms} 0 "
+            "running {holder} 1 {fingerprint:032x} {message_id} {abandoned_ms} 0 {lease}"
         ));
-        set.arg("NX").arg("PX").write_arg_fmt(ms(lease) + abandoned_ms);
+        set.arg("NX").arg("PX").write_arg_fmt(lease + abandoned_ms);
         set
     }
 

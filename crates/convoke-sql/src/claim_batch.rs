@@ -6,10 +6,10 @@ use convoke_core::backend::store::{Claim, ClaimKey, StoreError};
 use crate::{
     Stores,
     batch_queue::Batched,
-    claims::ABANDONED_RETENTION,
     database::{Durability, SqlColumn, SqlDatabase, SqlValue, StoredRow, millis},
     error::store_error,
     lane::{Access, queue_deadline},
+    renewal::kept_after,
     statement::Statement,
 };
 
@@ -89,7 +89,7 @@ impl Batched for AskedClaim {
             SqlColumn::bytes(batch, |each| each.claim.message_id.as_bytes()),
             SqlColumn::bytes(batch, |each| &each.fingerprint),
             SqlColumn::numbers(batch, |each| millis(each.claim.lease)),
-            SqlColumn::numbers(batch, |_| millis(ABANDONED_RETENTION)),
+            SqlColumn::numbers(batch, |each| millis(kept_after(each.claim.lease))),
         ]
     }
 
@@ -129,7 +129,7 @@ impl<D: SqlDatabase> Stores<D> {
             SqlValue::Bytes(&fingerprint),
             SqlValue::Bytes(&[]),
             SqlValue::millis(claim.lease),
-            SqlValue::millis(ABANDONED_RETENTION),
+            SqlValue::millis(kept_after(claim.lease)),
         ];
         let _turn = lane.wait(by, inner.claim_turns.take(&key.scope)).await.map_err(store_error)?;
         Ok(lane.run(Access::Write(durability), Some(by), &CLAIM, &values).await.map_err(store_error)?.pop())

@@ -33,7 +33,7 @@ const LOOK_FIRST: Duration = Duration::from_millis(25);
 const LOOK_MAX: Duration = Duration::from_millis(250);
 
 static LOOK: Statement = Statement::new(
-    "SELECT state, fence, attempt, lease_until - {now}, owner, fingerprint, message_id, answer
+    "SELECT state, fence, attempt, lease_until - {now}, owner, fingerprint, message_id, answer, keep_until - lease_until
     FROM convoke_claims WHERE scope = $1 AND key = $2 AND keep_until > {now}",
 );
 static RELEASE: Statement = Statement::new(
@@ -214,7 +214,9 @@ impl<D: SqlDatabase> Stores<D> {
             let owned = Claimed::Owned { fence, message_id, attempt: attempts(attempt) };
             return Ok(renewed.then_some(owned));
         }
-        Ok((remaining > 0).then(|| Claimed::Busy { remaining: Duration::from_millis(remaining) }))
+        let [left, kept] = [remaining, row.count(4)].map(Duration::from_millis);
+        let remaining = self.lease_left(key, left, kept).await?;
+        Ok((!left.is_zero()).then_some(Claimed::Busy { remaining }))
     }
 }
 

@@ -38,9 +38,11 @@ static SWEPT_SLOT: Statement = Statement::new(
         (SELECT count(*) FROM (SELECT 1 FROM convoke_outbox WHERE scope = $3 AND slot = $2 LIMIT 1) AS deferred)
     FROM convoke_slots WHERE scope = $1 AND slot = $2",
 );
+/// A lease that has 30 s more left than a new one would was taken before the clock was set back.
 static TAKE: Statement = Statement::new(
     "UPDATE convoke_slots SET relay = $3, fence = fence + 1, lease_until = {now} + $4
-    WHERE scope = $1 AND slot = $2 AND waiting > 0 AND (relay = $3 OR lease_until <= {now})
+    WHERE scope = $1 AND slot = $2 AND waiting > 0
+        AND (relay = $3 OR lease_until <= {now} OR lease_until > {now} + $4 + 30000)
     RETURNING waiting, set_aside, fence",
 );
 static ROWS: Statement = Statement::new(

@@ -33,8 +33,40 @@ static EXTEND: Statement = Statement::new(
     "UPDATE convoke_claims SET lease_until = {now} + $4, keep_until = {now} + $4 + $5
     WHERE scope = $1 AND key = $2 AND fence = $3 AND state = 0 AND lease_until < {now} + $4 RETURNING fence",
 );
+/// Starts a lease of `$4` again, unless its holder has changed it meanwhile.
+static RESTART: Statement = Statement::new(
+    "UPDATE convoke_claims SET lease_until = {now} + $4, keep_until = {now} + $4 + $5
+    WHERE scope = $1 AND key = $2 AND state = 0 AND keep_until - lease_until = $5 AND lease_until > {now} + $4 + $3
+    RETURNING fence",
+);
+
+/// Earlier releases keep a claim for [`ABANDONED_RETENTION`] alone, so their rows are clearly below this.
+const KEPT_MIN: Duration = ABANDONED_RETENTION.saturating_add(Duration::from_mins(1));
+/// By how much the times in a row can be off, because a statement reads the clock more than once.
+const CLOCK_NOISE_MAX: Duration = Duration::from_secs(1);
+
+/// How long a claim is kept after this lease. Adding the lease lets `keep_until - lease_until` show its length.
+pub(crate) fn kept_after(lease: Duration) -> Duration {
+    KEPT_MIN.saturating_add(lease)
+}
 
 impl<D: SqlDatabase> Stores<D> {
+    /// Returns what is left of another owner's lease. If that is more than its length, the clock was set back, and the lease
+    /// starts again. A holder that is alive renews it in time.
+    pub(crate) async fn lease_left(
+        &self,
+        key: &ClaimKey,
+        left: Duration,
+        kept: Duration,
+    ) -> Result<Duration, StoreError> {
+        let lease = kept.checked_sub(KEPT_MIN).filter(|lease| left > *lease + CLOCK_NOISE_MAX);
+        let Some(lease) = lease else { return Ok(left) };
+        let [noise, length, kept] = [CLOCK_NOISE_MAX, lease, kept].map(SqlValue::millis);
+        self.write(&RESTART, &[SqlValue::Text(&key.scope), SqlValue::Text(&key.key), noise, length, kept])
+            .await?;
+        Ok(lease)
+    }
+
     pub(crate) async fn renew_lease(
         &self,
         key: &ClaimKey,
@@ -42,7 +74,7 @@ impl<D: SqlDatabase> Stores<D> {
         lease: Duration,
     ) -> Result<bool, StoreError> {
         self.checked().await.map_err(store_error)?;
-        let (change, retention) = (ClaimChange::Renew(lease), ABANDONED_RETENTION);
+        let (change, retention) = (ClaimChange::Renew(lease), kept_after(lease));
         let update = ClaimUpdate { key: key.clone(), holder, change, retention };
         if !self.has_snapshots() && self.inner.lease_queue.try_store(update).await {
             return Ok(true);
@@ -51,7 +83,7 @@ impl<D: SqlDatabase> Stores<D> {
         let [scope, key, owner, fence] = claim;
         // An extended lease is left alone, because an update would conflict with the handler's transaction.
         let enough = if self.has_snapshots() { lease } else { Duration::MAX };
-        let [lease, kept, enough_millis] = [lease, ABANDONED_RETENTION, enough].map(SqlValue::millis);
+        let [lease, kept, enough_millis] = [lease, retention, enough].map(SqlValue::millis);
         for pause in LOCKED_PAUSES_MS {
             let values = [scope, key, owner, fence, lease, kept, enough_millis];
             if !self.write_in(lane, Durability::Async, &RENEW, &values).await?.is_empty() {
@@ -79,7 +111,7 @@ impl<D: SqlDatabase> Stores<D> {
             SqlValue::Text(&key.key),
             SqlValue::Number(i64::try_from(fence).unwrap_or(-1)), // no claim has it
             SqlValue::millis(lease),
-            SqlValue::millis(ABANDONED_RETENTION),
+            SqlValue::millis(kept_after(lease)),
         ];
         self.write(&EXTEND, &values).await.map(drop)
     }

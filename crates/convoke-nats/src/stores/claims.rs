@@ -136,7 +136,12 @@ impl Stores {
         // whoever loses a round loses it to a write that was stored, so somebody gets on in each
         loop {
             let remaining = if found.may_be_busy(claim) {
-                found.remaining(self.inner.clock.now(&self.inner.claims, deadline).await?)
+                let now = self.inner.clock.now(&self.inner.claims, deadline).await?;
+                if let Some(record) = found.stored_in_future(now) {
+                    // Written again, the lease counts from the present. A holder that is alive renews it in time.
+                    self.write(name, &record, found.revision, abandoned(record.lease()), deadline).await?;
+                }
+                found.remaining(now)
             } else {
                 Duration::ZERO
             };

@@ -7,6 +7,9 @@ use uuid::Uuid;
 
 use super::record::{StoredClaim, StoredClaimState};
 
+/// By how many nanoseconds a reading of the server's clock may lag behind it.
+const READING_LAG_MAX: i64 = 5_000_000_000;
+
 /// The record that is stored under a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct FoundClaim {
@@ -53,6 +56,12 @@ impl FoundClaim {
         };
         let held = Duration::from_nanos(u64::try_from(now.saturating_sub(self.at)).unwrap_or(0));
         record.lease().saturating_sub(held)
+    }
+
+    /// Returns the record, with its fence, if the server's clock was set back after storing it.
+    pub(super) fn stored_in_future(&self, now: i64) -> Option<StoredClaim> {
+        let record = self.record.as_ref().filter(|_| self.at.saturating_sub(now) > READING_LAG_MAX)?;
+        Some(record.clone().fenced(self.fence(record)))
     }
 
     /// Returns `true` if the answer to a claim depends on the time.

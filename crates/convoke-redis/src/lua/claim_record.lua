@@ -1,6 +1,7 @@
 -- The record of a claim is one text, which costs less to write than a hash:
 --   state owner fence attempt fingerprint message_id abandoned_ms waited answer
--- While a run holds it, it expires `abandoned_ms` after the lease, so the lease has no field of its own.
+-- While a run holds it, it expires `abandoned_ms` after the lease, so the end of the lease has no field of its own.
+-- The answer of a held record is the length of its lease in ms, or empty if an earlier release wrote it.
 -- `-` for the owner: the run gave it back, and nobody holds it.
 
 -- Answers the state, `owner fence`, `attempt fingerprint message_id`, `abandoned_ms`, `1` when somebody waits, the answer.

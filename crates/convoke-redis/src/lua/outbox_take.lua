@@ -11,7 +11,9 @@ if waiting == 0 then
   return answer
 end
 local held = redis.call('HMGET', KEYS[2], 'relay', 'until')
-local free = held[1] == ARGV[1] or tonumber(held[2] or 0) <= now
+local left = tonumber(held[2] or 0) - now
+-- A lease that has 30 s more left than a new one would was taken before the clock was set back.
+local free = held[1] == ARGV[1] or left <= 0 or left > ARGV[2] + 30000
 local rows = redis.call('XRANGE', KEYS[1], '-', '+', 'COUNT', free and ARGV[3] or 1)
 answer[2] = math.max(0, now - tonumber(string.match(rows[1][1], '^%d+')))
 if not free then
