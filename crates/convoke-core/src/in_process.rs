@@ -29,9 +29,9 @@ use crate::{
         parking::ParkingStore,
         report::{Backlogs, NodeAnswer, NodeInspector, NodeQuestion},
         transport::{
-            Capability, Consume, ConsumeSpec, DelayedPage, EventRange, EventReader, Incoming, LeaveReport,
-            NodeIdentity, Outgoing, Receipt, Response, Serve, ServeSpec, Settled, Transport, TransportError,
-            TransportErrorKind, TransportHealth,
+            Capability, Consume, ConsumeSpec, DelayedCommand, DelayedPage, EventRange, EventReader, Incoming,
+            LeaveReport, NodeIdentity, Outgoing, Receipt, Response, Serve, ServeSpec, Settled, Transport,
+            TransportError, TransportErrorKind, TransportHealth,
         },
     },
     base::sync::Mutex,
@@ -235,6 +235,14 @@ impl Transport for InProcess {
     ) -> BoxFuture<'_, Result<DelayedPage, TransportError>> {
         let page = self.bus.scheduled.lock().page(after, limit);
         Box::pin(std::future::ready(Ok(page)))
+    }
+
+    fn find_delayed(
+        &self,
+        id: Uuid,
+        _: Instant,
+    ) -> BoxFuture<'_, Result<Option<DelayedCommand>, TransportError>> {
+        Box::pin(async move { Ok(self.bus.scheduled.lock().find(&id).cloned()) })
     }
 
     fn publish(

@@ -1,5 +1,6 @@
 //! Calls to JetStream that consumers, stores and tools share.
 pub(crate) mod api;
+pub(crate) mod clock;
 pub(crate) mod consumer_limits;
 pub(crate) mod declare;
 pub(crate) mod diff;

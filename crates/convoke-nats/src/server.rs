@@ -12,7 +12,7 @@ use crate::{
         health::{ServerStanding, TransportVitals},
         request::RequestInbox,
     },
-    jetstream::stream_limits::StreamLimits,
+    jetstream::{clock::BrokerClock, stream_limits::StreamLimits},
     jobs::JobState,
     publisher::StreamPublisher,
 };
@@ -27,6 +27,7 @@ pub(crate) struct ServerAccess {
     pub(crate) work: Arc<WorkInFlight>,
     pub(crate) jobs: Arc<JobState>,
     pub(crate) limits: Arc<StreamLimits>,
+    pub(crate) clock: Arc<BrokerClock>,
     _lame_duck: Arc<AbortOnDropHandle<()>>,
 }
 
@@ -50,6 +51,7 @@ impl ServerAccess {
             work: Arc::default(),
             jobs: Arc::new(JobState::new()),
             limits: Arc::default(),
+            clock: Arc::default(),
         })
     }
 

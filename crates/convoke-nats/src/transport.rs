@@ -24,9 +24,9 @@ use convoke_core::{
         pairing::BrokerPairing,
         sync::Mutex,
         transport::{
-            Capability, Consume, ConsumeSpec, DelayedPage, EventRange, EventReader, LeaveReport,
-            NodeIdentity, Outgoing, Receipt, Response, Serve, ServeSpec, TransportError, TransportErrorKind,
-            TransportHealth,
+            Capability, Consume, ConsumeSpec, DelayedCommand, DelayedPage, EventRange, EventReader,
+            LeaveReport, NodeIdentity, Outgoing, Receipt, Response, Serve, ServeSpec, TransportError,
+            TransportErrorKind, TransportHealth,
         },
     },
     codec::Codec,
@@ -398,6 +398,16 @@ impl convoke_core::backend::transport::Transport for Transport {
     fn cancel(&self, id: Uuid, deadline: Instant) -> BoxFuture<'_, Result<bool, TransportError>> {
         Box::pin(self.cancel_job(id, deadline))
     }
+    fn find_delayed(
+        &self,
+        id: Uuid,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Option<DelayedCommand>, TransportError>> {
+        Box::pin(self.find_job(id, deadline))
+    }
+    fn broker_time(&self) -> Option<SystemTime> {
+        self.server.clock.now()
+    }
     fn dead_letter(
         &self,
         letter: DeadLetter,
@@ -492,6 +502,7 @@ impl convoke_core::backend::transport::Transport for Transport {
             .chain(self.server.publisher.room.warning())
             .chain(self.server.health.warnings())
             .chain(self.server.jobs.warnings())
+            .chain(self.server.clock.finding().map(|finding| finding.to_string()))
             .collect()
     }
 }

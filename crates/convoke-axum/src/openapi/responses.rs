@@ -44,11 +44,14 @@ pub(super) fn of_job(contract: Option<&MessageContract>) -> Value {
         "until_unix_ms": { "type": "integer", "description": "The end of the wait, in milliseconds since 1970." },
         "cancelled": cancelled,
     });
+    let omitted = json!({ "const": true, "description": "Replaces a reply that was too large to store." });
+    let mut done = state("done", "The job succeeded.", json!({ "reply": reply, "reply_omitted": omitted }));
+    done["required"] = json!(["state"]);
     let states = json!({ "oneOf": [
         state("running", "A node is running the job.", json!({})),
         state("retrying", "The job has started, and no node is running it now.", json!({})),
         state("waiting", "The job is waiting for an event.", waiting),
-        state("done", "The job succeeded.", json!({ "reply": reply })),
+        done,
         state("failed", "The job was dead-lettered or rejected.", json!({ "cancelled": cancelled })),
     ] });
     json!({

@@ -48,7 +48,7 @@ pub struct JobRoute<C> {
 /// |---|---|
 /// | `running`, `retrying` | |
 /// | `waiting` | `events`, `until_unix_ms`, `cancelled` |
-/// | `done` | `reply` |
+/// | `done` | `reply`, or `reply_omitted` if the reply was too large to store |
 /// | `failed` | `cancelled`. The job was dead-lettered or rejected. The cause is not disclosed. |
 ///
 /// A job that has not started yet is unknown, so it gets a 404 with `Retry-After`.
@@ -77,9 +77,21 @@ pub fn job<C: Command>() -> JobRoute<C> {
 enum ServedState<R> {
     Running,
     Retrying,
-    Waiting { events: Vec<String>, until_unix_ms: u64, cancelled: bool },
-    Done { reply: R },
-    Failed { cancelled: bool },
+    Waiting {
+        events: Vec<String>,
+        until_unix_ms: u64,
+        cancelled: bool,
+    },
+    Done {
+        reply: R,
+    },
+    #[serde(rename = "done")]
+    DoneWithoutReply {
+        reply_omitted: bool,
+    },
+    Failed {
+        cancelled: bool,
+    },
 }
 
 impl<C: Command> JobRoute<C> {
@@ -117,6 +129,7 @@ impl<C: Command> JobRoute<C> {
             }
             JobState::GaveUp { is_cancelled, .. } => ServedState::Failed { cancelled: is_cancelled },
             JobState::Done(Ok(reply)) => ServedState::Done { reply },
+            JobState::DoneWithoutReply => ServedState::DoneWithoutReply { reply_omitted: true },
             JobState::Done(Err(_)) => ServedState::Failed { cancelled: false },
             _ => ServedState::Running,
         };

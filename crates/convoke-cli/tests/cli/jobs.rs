@@ -224,6 +224,8 @@ async fn a_command_is_enqueued_only_if_its_handler_can_take_it() {
         async || matches!(job.state().await, Ok(JobState::Done(Ok(reply))) if reply == "shipped"),
     )
     .await;
+    depot.convoke(&["enqueue", FULFIL, r#"{"order": 9}"#, "--key", "order-9"]).ended(0);
+    refused(&[FULFIL, r#"{"order": 10}"#, "--key", "order-9"], 2, "another payload");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -123,6 +123,7 @@ impl Built {
         transport.open(&identity).await?;
         nowhere_to_park(&registered, &*transport)?;
         let mut shared = shared(identity, config, transport, stores);
+        let shared = shared(identity, config, transport, stores, self.tenant_header.clone());
         let writes = shared.relay.as_ref().is_some_and(OutboxRelay::takes_writes);
         let endpoint = |(place, handler)| {
             Arc::new(HandlerEndpoint::new(
@@ -152,7 +153,6 @@ impl Built {
             budget: RetryBudget::new(),
             callers: CallMetrics::default(),
             carried,
-            tenant_header: self.tenant_header,
             live: self.live,
             awaited,
             views_begin: OnceLock::new(),
@@ -195,6 +195,7 @@ fn shared(
     config: Config,
     transport: Arc<dyn Transport>,
     stores: Stores,
+    tenant_header: Option<String>,
 ) -> NodeShared {
     NodeShared {
         relay: stores.outbox.clone().map(|outbox| OutboxRelay::new(outbox, &identity, &config)),
@@ -204,6 +205,7 @@ fn shared(
         transport,
         stores,
         pairing: None,
+        tenant_header,
         outage_lines: OutageLines::default(),
         newer_records: NewerRecords::default(),
         exclusive_keys: ExclusiveKeys::default(),

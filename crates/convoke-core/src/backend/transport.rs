@@ -174,6 +174,22 @@ pub trait Transport: Any + Send + Sync {
         let text = "this transport cannot list delayed commands";
         Box::pin(std::future::ready(Err(TransportError::new(TransportErrorKind::Refused, text))))
     }
+    /// Returns the enqueued command with this ID, if it is not due yet.
+    ///
+    /// With the default, which finds none, [`Mediator::cancel`](crate::Mediator::cancel) removes only one copy of a job.
+    fn find_delayed(
+        &self,
+        id: Uuid,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Option<DelayedCommand>, TransportError>> {
+        let _ = (id, deadline);
+        Box::pin(std::future::ready(Ok(None)))
+    }
+    /// Returns the time on the clock that decides when a command is due, without waiting. Delays, waits and schedules are
+    /// measured on it. The default, `None`, means that this process's clock agrees with it.
+    fn broker_time(&self) -> Option<SystemTime> {
+        None
+    }
     /// Returns how long after an event was stored it may be delivered again, also if it was settled. A group remembers each
     /// handled event for this long. The default, `None`, means that the node's `retention` is enough.
     fn event_retention(&self) -> Option<Duration> {

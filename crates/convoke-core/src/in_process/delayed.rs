@@ -40,6 +40,10 @@ impl DelayedJobs {
         Some((name, timer))
     }
 
+    pub(super) fn find(&self, id: &Uuid) -> Option<&DelayedCommand> {
+        self.by_position.get(&self.timers.get(id)?.0)
+    }
+
     pub(super) fn contains_key(&self, id: &Uuid) -> bool {
         self.timers.contains_key(id)
     }

@@ -231,7 +231,7 @@ impl Context {
     /// Like [`enqueue`](Self::enqueue), but the command runs after a delay. The delay starts when the command
     /// is staged.
     pub fn enqueue_after<C: Command>(&self, delay: Duration, command: C) -> StagedMessage<'_> {
-        self.stage(command, StagedDue::Enqueued(Some(SystemTime::now() + delay)))
+        self.stage(command, StagedDue::Enqueued(Some(self.at.node.transport.now() + delay)))
     }
 
     /// Adds your own writes, such as a `convoke_redis::Commit`, to the handler's commit. They are applied
@@ -363,9 +363,9 @@ impl Context {
         self.id = OnceLock::from(message_id);
     }
 
-    /// Sets the fingerprint of an enqueued command, which may come again.
-    pub(crate) fn set_job(&mut self, fingerprint: u128) {
-        self.steps = OnceLock::from(Box::new(RunSteps::of_job(fingerprint)));
+    /// Sets the fingerprint of an enqueued command, which may come again, and the time of its claim if that is the first.
+    pub(crate) fn set_job(&mut self, fingerprint: u128, first_claimed: Option<Instant>) {
+        self.steps = OnceLock::from(Box::new(RunSteps::of_job(fingerprint, first_claimed)));
     }
 
     pub(crate) fn set_leading(&mut self, fence: Option<Fence>) {

@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use crate::{
     backend::store::{Claim, ClaimKey},
-    base::{clock, sync::Mutex},
+    base::sync::Mutex,
     handler::behavior::Delivery,
     message::{MessageKind, error::DeliveryError},
     runtime::{
@@ -75,7 +75,7 @@ impl SharedLimits {
         let Some(name) = self.exclusive.filter(|_| cx.exclusive.get().is_none()) else {
             return Ok(KeyTurn::Run);
         };
-        let asked = self.schedule.is_some().then(clock::now);
+        let asked = self.schedule.is_some().then(|| cx.node_inner().transport.timestamp());
         let key = tenant_key(cx.tenant_if_any(), body.key().unwrap_or_default());
         let key = ExclusiveKey::take(&cx.at, name, &key, waiter).await?;
         if asked.is_some_and(|asked| !self.may_run_tick(delivery, asked)) {
@@ -107,7 +107,7 @@ impl SharedLimits {
         let tick = (&*delivery.body as &dyn Any).downcast_ref::<Tick>();
         let due = tick.and_then(|tick| Timestamp::try_from(tick.due).ok());
         let next = self.schedule.as_ref().zip(due).and_then(|(schedule, due)| schedule.next_after(due));
-        let (now, mut last_run) = (clock::now(), self.last_tick_run.lock());
+        let (now, mut last_run) = (delivery.cx.node_inner().transport.timestamp(), self.last_tick_run.lock());
         let is_replaced = next.is_some_and(|next| next <= now && (asked < next || *last_run > due));
         let may_run = !is_replaced || delivery.cx.is_replayed();
         if may_run {

@@ -11,11 +11,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::{
-    backend::{
-        dead_letter::DeadLetters,
-        forward::frame,
-        transport::{Response, TransportErrorKind},
-    },
+    backend::{dead_letter::DeadLetters, forward::frame, transport::Response},
     message::{
         Command, Event, Invalid, Query,
         envelope::Envelope,
@@ -132,22 +128,25 @@ impl Mediator {
     /// The job survives the loss of the caller and of any node. Faults are retried. The job is dead-lettered
     /// if it exhausts its retries, or if it is rejected, since no caller is waiting for the rejection.
     ///
-    /// A command that is both sent and enqueued with one idempotency key runs once.
+    /// A command that is both sent and enqueued with one idempotency key runs once. If another payload has already finished
+    /// under the key, a call without a delay fails with [`SendError::KeyReused`] on a node that has the handler. Other calls
+    /// report a [duplicate](Enqueued::duplicate).
     #[doc(alias = "job", alias = "background job", alias = "queue")]
     pub fn enqueue<C: Command>(&self, command: C) -> Enqueue<'_, C> {
         Enqueue::new(self, command)
     }
 
-    /// Cancels a delayed command. Returns `false` if the ID does not exist or the command is already due.
+    /// Cancels a delayed command, and every other delayed copy with its idempotency key.
+    ///
+    /// Returns `false` if the ID does not exist, or if the command or one of its copies is already due or has started.
     ///
     /// # Errors
-    /// Returns `Unavailable` or `TimedOut` if the broker does not respond within `request_timeout`.
+    /// Returns `Unavailable` or `TimedOut` if the broker does not respond within `request_timeout`. A command with a key
+    /// needs the store too.
     pub async fn cancel(&self, id: Uuid) -> Result<bool, SendError<Never>> {
         let deadline = self.deadline(Instant::now(), self.node.config.request_timeout);
-        let cancelled = tokio::time::timeout_at(deadline, self.node.transport.cancel(id, deadline)).await;
-        cancelled
-            .unwrap_or(Err(TransportErrorKind::TimedOut.into()))
-            .map_err(|error| DeliveryError::from(error).into())
+        let cancelled = tokio::time::timeout_at(deadline, self.node.cancel_delayed(id, deadline)).await;
+        cancelled.unwrap_or(Err(DeliveryError::TimedOut)).map_err(SendError::from)
     }
 
     /// Sends many commands, up to 64 concurrently, and returns their outcomes in the same order.

@@ -69,8 +69,6 @@ pub(crate) struct NodeInner {
     pub(crate) callers: CallMetrics,
     /// Names of headers that go on by themselves, in lower case.
     pub(crate) carried: Vec<String>,
-    /// The header that names a message's tenant, if the app has tenants.
-    pub(crate) tenant_header: Option<String>,
     pub(crate) live: LiveListeners,
     /// Wire names of events that are taken for handlers which wait.
     pub(crate) awaited: HashSet<&'static str>,

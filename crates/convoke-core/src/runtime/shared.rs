@@ -46,6 +46,8 @@ pub(crate) struct NodeShared {
     pub(crate) config: Config,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) stores: Stores,
+    /// The header that names a message's tenant, if the app has tenants.
+    pub(crate) tenant_header: Option<String>,
     /// The relay, when the stores have an outbox.
     pub(crate) relay: Option<OutboxRelay>,
     /// `None` if the node's store needs no pairing, or its transport keeps none.

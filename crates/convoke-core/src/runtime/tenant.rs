@@ -2,7 +2,7 @@
 use crate::{
     backend::store::ClaimKey,
     message::{Invalid, envelope::Envelope, outcome::Fault},
-    runtime::{context::Context, dispatch::HandlerInfo, node::NodeInner},
+    runtime::{context::Context, dispatch::HandlerInfo, node::NodeInner, shared::NodeShared},
 };
 
 /// The longest name of a tenant.
@@ -11,12 +11,14 @@ const TENANT_BYTES_MAX: usize = 64;
 /// Separates a tenant from a key. A tenant's name cannot contain it.
 pub(crate) const TENANT_END: char = '/';
 
-impl NodeInner {
+impl NodeShared {
     /// Returns the tenant of a message. `None` if the app has no tenants, or the message has no valid one.
     pub(crate) fn tenant_of<'a>(&self, envelope: &'a Envelope) -> Option<&'a str> {
         envelope.headers.get(self.tenant_header.as_deref()?).filter(|tenant| is_valid(tenant))
     }
+}
 
+impl NodeInner {
     /// Returns the tenant that `header` finds under the tenant header's name, or `None` if the app has no tenants.
     #[inline]
     pub(crate) fn required_tenant<'a>(

@@ -14,7 +14,6 @@ use crate::{
         store::{RecordContent, StoreError, StoreErrorKind, VersionedRecord},
         transport::{Outgoing, PARTITION_UNKEYED},
     },
-    base::clock,
     message::{MessageKind, envelope::Envelope, payload::Payload},
     runtime::{context::derived_id, node::NodeInner, shared::AWAY_PAUSE},
     schedule::{OnMissed, Schedule, Tick},
@@ -109,7 +108,7 @@ impl TickSender {
 
     /// Begins the schedule, unless the record has it already.
     async fn begin(&self) -> Result<(), BoxError> {
-        let now = clock::now();
+        let now = self.now();
         let schedule = self.handler.schedule.times.to_string();
         let mut stored = self.load().await?;
         let record = match stored.value.take() {
@@ -133,11 +132,11 @@ impl TickSender {
             self.node.pause(REWRITE_AFTER).await;
             return Ok(());
         };
-        if !self.wait_until(next).await {
+        if !self.wait_until(next, record.until).await {
             return Ok(stored.save().await?);
         }
-        let (due, missed) = self.handler.occurrences.latest(next, clock::now().max(next));
-        let is_late = clock::now().duration_since(due) > LATE;
+        let (due, missed) = self.handler.occurrences.latest(next, self.now().max(next));
+        let is_late = self.now().duration_since(due) > LATE;
         let skips = is_late && self.handler.schedule.missed == OnMissed::Skip;
         record.schedule = self.handler.schedule.times.to_string();
         record.until = due;
@@ -156,15 +155,17 @@ impl TickSender {
         Ok(())
     }
 
-    /// Waits until a time has come. `false`: it has not come within a day, or the node stops.
-    async fn wait_until(&self, time: Timestamp) -> bool {
+    /// Waits until a time has come. `false`: it has not come within a day, the node stops, or the clock was set back to
+    /// well before the `previous` time, so that earlier times are due first.
+    async fn wait_until(&self, time: Timestamp, previous: Timestamp) -> bool {
         let since = Instant::now();
         loop {
-            let Ok(left) = Duration::try_from(time.duration_since(clock::now())) else { return true };
+            let Ok(left) = Duration::try_from(time.duration_since(self.now())) else { return true };
             if left.is_zero() {
                 return true;
             }
-            if self.node.is_stopping() || since.elapsed() >= REWRITE_AFTER {
+            let is_set_back = previous.duration_since(self.now()) > LATE;
+            if is_set_back || self.node.is_stopping() || since.elapsed() >= REWRITE_AFTER {
                 return false;
             }
             self.node.pause(left.min(SLEEP_MAX)).await;
@@ -186,11 +187,15 @@ impl TickSender {
         Ok(())
     }
 
+    fn now(&self) -> Timestamp {
+        self.node.transport.timestamp()
+    }
+
     async fn load(&self) -> Result<VersionedRecord<Option<ScheduleRecord>>, StoreError> {
         let mut stored =
             VersionedRecord::<Option<ScheduleRecord>>::load(&self.node.stores.inbox, self.scope.clone())
                 .await?;
-        let now = clock::now();
+        let now = self.now();
         if let Some(record) = stored.value.as_mut().filter(|record| record.until.duration_since(now) > LATE) {
             let (handler, until) = (&*self.handler.title, record.until);
             warn!(handler, %until, "a schedule's record was written by a node whose clock is ahead; continuing with \

@@ -2,7 +2,7 @@
 //!
 //! A copy has a new ID and the original's idempotency key, so all runs share one claim. Its headers tell the run why it was
 //! started.
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -47,7 +47,7 @@ pub(super) async fn enqueue(
     command: Outgoing,
     delay: Option<Duration>,
 ) -> Result<(), TransportError> {
-    let due = delay.map(|delay| SystemTime::now() + delay);
+    let due = delay.map(|delay| node.transport.now() + delay);
     node.transport.enqueue(command, due, Instant::now() + BROKER_TIMEOUT).await.map(drop)
 }
 

@@ -1,5 +1,9 @@
 //! Inspecting and cancelling enqueued commands.
+mod cancellation;
+mod dead;
+mod delayed_copies;
 mod error;
+mod keyed;
 pub(super) mod record;
 mod state;
 
@@ -9,16 +13,26 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
-use super::{awaited::AwaitedEvents, continuation::enqueue, steps_record::StepsRecord};
+use super::{
+    awaited::AwaitedEvents,
+    continuation::{BROKER_TIMEOUT, enqueue},
+    steps_record::StepsRecord,
+};
 use crate::{
-    backend::store::{ClaimStatus, StoredOutcome, VersionedRecord},
+    backend::{
+        store::{ClaimKey, ClaimStatus, StoreError, StoredOutcome, VersionedRecord},
+        transport::TransportErrorKind,
+    },
     message::{Command, envelope::Envelope},
     runtime::{context::derived_id, mediator::Mediator, node::NodeInner},
 };
+use cancellation::UNCHECKED_MAX;
+pub(crate) use dead::{DeadStage, note_dead_letter};
 pub use error::{JobError, JobErrorKind};
+pub(crate) use keyed::KeyUse;
 use record::JobRecord;
 pub use state::{JobState, JobStep, JobWait};
 
@@ -95,10 +109,11 @@ impl<C: Command> Job<C> {
         self.untyped.steps().await
     }
 
-    /// Cancels the workflow. Its current wait and all later ones return a fault that
-    /// [is a cancellation](crate::Fault::is_cancelled), unless their event has arrived.
+    /// Cancels the job. If it has begun no step, its handler does not start again, and it is dead-lettered. In a workflow,
+    /// the current wait and all later ones return a fault that [is a cancellation](crate::Fault::is_cancelled), unless
+    /// their event was published before this call.
     ///
-    /// A step is never interrupted, and a handler that does not wait again runs to its end. A dead-lettered
+    /// A running handler is never interrupted, and one that does not wait again runs to its end. A dead-lettered
     /// job sees the cancellation when it is replayed. To cancel a delayed command that has not started, use
     /// [`Mediator::cancel`].
     ///
@@ -116,23 +131,10 @@ impl UntypedJob {
     /// Returns an error if the key is invalid or the store is unavailable.
     pub async fn state(&self) -> Result<JobState<StoredOutcome>, JobError> {
         self.in_time(async {
-            let mut claim = self.look().await?;
-            loop {
-                let (message_id, fence) = match claim {
-                    ClaimStatus::Held { .. } => return Ok(JobState::Running),
-                    ClaimStatus::Done(outcome) => return Ok(JobState::Done(outcome)),
-                    ClaimStatus::Free { message_id, fence } => (message_id, fence),
-                    ClaimStatus::Absent | ClaimStatus::Unsupported => return Ok(JobState::Unknown),
-                };
-                let record = self.record(message_id).await?.value;
-                if record.fence == fence {
-                    return Ok(state_of(record));
-                }
-                // Either the last attempt left no record, or the job has run again since the claim was read.
-                claim = self.look().await?;
-                if claim == (ClaimStatus::Free { message_id, fence }) {
-                    return Ok(JobState::Retrying);
-                }
+            let (key, claim) = self.look().await?;
+            match claimed_state(self.node(), &self.command, &key, claim).await.map_err(JobError::of_store)? {
+                JobState::Unknown => self.unclaimed_state(&key).await,
+                state => Ok(state),
             }
         })
         .await
@@ -166,11 +168,32 @@ impl UntypedJob {
                 return Err(JobError::new(JobErrorKind::Finished, format!("{self} has already finished")));
             };
             let mut record = self.record(message_id).await?;
-            let mark = |job: &mut JobRecord| !std::mem::replace(&mut job.is_cancelled, true);
+            let stream_end = self.stream_end().await?;
+            let mark = |job: &mut JobRecord| {
+                let is_new = !std::mem::replace(&mut job.is_cancelled, true);
+                if is_new {
+                    job.cancelled_after = stream_end;
+                }
+                is_new
+            };
             record.update(mark).await.map_err(JobError::of_store)?;
+            if record.value.waits.is_empty() {
+                sleep(UNCHECKED_MAX).await;
+            }
             self.wake(message_id, &record.value).await
         })
         .await
+    }
+
+    /// The position of the newest event, or `None` if the transport does not report it.
+    async fn stream_end(&self) -> Result<Option<(u64, u64)>, JobError> {
+        match self.node().transport.event_range(Instant::now() + BROKER_TIMEOUT).await {
+            Ok(range) => Ok(Some((range.epoch, range.last))),
+            Err(error) if error.kind() == TransportErrorKind::Refused => Ok(None),
+            Err(error) => {
+                Err(JobError::new(JobErrorKind::Unavailable, format!("failed to cancel {self}: {error}")))
+            }
+        }
     }
 
     /// Continues a suspended job. If none of its waiters is left, it is already running again and will see the mark.
@@ -192,21 +215,28 @@ impl UntypedJob {
         Ok(())
     }
 
-    /// Returns the job's message ID, or `None` if the job is done.
+    /// Returns the job's message ID, or `None` if the job is done or was dead-lettered before it had a claim.
     async fn unfinished(&self) -> Result<Option<Uuid>, JobError> {
         match self.look().await? {
-            ClaimStatus::Held { message_id, .. } | ClaimStatus::Free { message_id, .. } => {
+            (_, ClaimStatus::Held { message_id, .. } | ClaimStatus::Free { message_id, .. }) => {
                 Ok(Some(message_id))
             }
-            ClaimStatus::Done(_) => Ok(None),
-            ClaimStatus::Absent | ClaimStatus::Unsupported => Err(JobError::new(
-                JobErrorKind::Unknown,
-                format!("{self} is unknown: it has not started yet, or its record has expired"),
-            )),
+            (key, ClaimStatus::Absent) if self.unclaimed_state(&key).await? == JobState::Unknown => {
+                Err(JobError::new(
+                    JobErrorKind::Unknown,
+                    format!("{self} is unknown: it has not started yet, or its record has expired"),
+                ))
+            }
+            _ => Ok(None),
         }
     }
 
-    async fn look(&self) -> Result<ClaimStatus, JobError> {
+    async fn unclaimed_state(&self, key: &ClaimKey) -> Result<JobState<StoredOutcome>, JobError> {
+        let error = dead::unclaimed_error(self.node(), key).await.map_err(JobError::of_store)?;
+        Ok(error.map_or(JobState::Unknown, |error| JobState::GaveUp { error, is_cancelled: false }))
+    }
+
+    async fn look(&self) -> Result<(ClaimKey, ClaimStatus), JobError> {
         let invalid = |problem: &str| JobError::new(JobErrorKind::InvalidKey, problem);
         Envelope::check_key(&self.key).map_err(invalid)?;
         let fits = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
@@ -223,7 +253,7 @@ impl UntypedJob {
                     store.name()
                 ),
             )),
-            status => Ok(status),
+            status => Ok((key, status)),
         }
     }
 
@@ -249,6 +279,34 @@ impl UntypedJob {
 
     fn node(&self) -> &NodeInner {
         &self.mediator.node
+    }
+}
+
+/// The state of the job whose claim was just read.
+async fn claimed_state(
+    node: &NodeInner,
+    command: &str,
+    key: &ClaimKey,
+    mut claim: ClaimStatus,
+) -> Result<JobState<StoredOutcome>, StoreError> {
+    loop {
+        let (message_id, fence) = match claim {
+            ClaimStatus::Held { .. } => return Ok(JobState::Running),
+            // No encoded reply is empty.
+            ClaimStatus::Done(outcome) if outcome.answer.is_empty() => return Ok(JobState::DoneWithoutReply),
+            ClaimStatus::Done(outcome) => return Ok(JobState::Done(outcome)),
+            ClaimStatus::Free { message_id, fence } => (message_id, fence),
+            ClaimStatus::Absent | ClaimStatus::Unsupported => return Ok(JobState::Unknown),
+        };
+        let record = JobRecord::load(node, command, message_id).await?.value;
+        if record.fence == fence {
+            return Ok(state_of(record));
+        }
+        // Either the last attempt left no record, or the job has run again since the claim was read.
+        claim = node.stores.idempotency.look(key).await?;
+        if claim == (ClaimStatus::Free { message_id, fence }) {
+            return Ok(JobState::Retrying);
+        }
     }
 }
 

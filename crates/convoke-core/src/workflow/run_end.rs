@@ -4,7 +4,6 @@ use std::{sync::atomic::Ordering, time::Duration};
 use futures_util::future::{join, join_all, try_join_all};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
-use uuid::Uuid;
 
 use super::{
     awaited_handlers::WaitOver,
@@ -40,8 +39,6 @@ const UNAVAILABLE_DELAY: [Duration; 2] = [Duration::from_secs(1), Duration::from
 const UNAVAILABLE_DIVISOR: u32 = 8;
 /// The longest postponement for which a command keeps its in-flight slot.
 const IN_PLACE_MAX: Duration = Duration::from_secs(10);
-/// The most characters of an error that are stored in a job's record.
-const ERROR_CHARS_MAX: usize = 1000;
 
 /// What follows a run that returned an error.
 pub(crate) enum FailedRun {
@@ -87,24 +84,6 @@ impl EndedSteps {
     }
 }
 
-/// Records that a job was dead-lettered. Call it while the claim with this fencing token is still held.
-pub(crate) async fn note_dead_letter(
-    node: &NodeInner,
-    command: &str,
-    message_id: Uuid,
-    fence: u64,
-    error: &str,
-) {
-    let error: String = error.chars().take(ERROR_CHARS_MAX).collect();
-    let noted = async {
-        let mut record = JobRecord::load(node, command, message_id).await?;
-        record.update(|job| job.note(node, fence, &[], Some(&error))).await
-    };
-    if let Err(error) = noted.await {
-        warn!(%error, command, id = %message_id, "failed to record that a job was dead-lettered; its state stays `Retrying`");
-    }
-}
-
 impl Context {
     /// Returns what this run's message has left in the stores, if anything.
     pub(crate) fn ended_steps(&self) -> Option<EndedSteps> {
@@ -135,6 +114,11 @@ impl Context {
         let Some(steps) = self.used_steps() else { return FailedRun::Failed(error) };
         if self.review_steps(&error).await {
             return FailedRun::RunAgain;
+        }
+        if steps.job_fingerprint.is_some()
+            && !matches!(&error, DeliveryError::Faulted(fault) if fault.is_waiting())
+        {
+            self.note_begun_step().await;
         }
         let suspended = match error {
             error if steps.job_fingerprint.is_none() => return FailedRun::Failed(error),
@@ -251,7 +235,7 @@ impl Context {
             node.transport.publish(over, Instant::now() + BROKER_TIMEOUT).await.map(drop)
         } else {
             let timer = self.continuation(wait.timer_id, Some((TIME_IS_UP, &wait.hash())));
-            let left = Duration::from_millis(open.until.saturating_sub(clock::now_ms()));
+            let left = Duration::from_millis(open.until.saturating_sub(node.transport.now_ms()));
             enqueue(node, timer.map_err(NotSuspended::Fault)?, Some(left)).await
         };
         stored.map_err(|error| match error.kind() {

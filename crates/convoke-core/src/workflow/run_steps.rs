@@ -8,7 +8,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::sync::{MappedMutexGuard, MutexGuard, Notify};
+use tokio::{
+    sync::{MappedMutexGuard, MutexGuard, Notify},
+    time::Instant,
+};
 use uuid::Uuid;
 
 use super::{
@@ -40,6 +43,8 @@ const ERROR_CHARS_MAX: usize = 256;
 pub(crate) struct RunSteps {
     /// The fingerprint of the message, if it is an enqueued command.
     pub(super) job_fingerprint: Option<u128>,
+    /// When the job's claim was requested, if it is the first. No cancellation is older.
+    pub(super) first_claimed: Option<Instant>,
     pub(super) trail: Mutex<StepTrail>,
     /// Notified when a step ends or goes idle.
     pub(super) changed: Notify,
@@ -52,7 +57,7 @@ pub(crate) struct RunSteps {
     pub(super) uncommitted_step: Mutex<Option<String>>,
     /// The wire name of a message that was staged when a wait turned out to be open.
     pub(super) staged_at_wait: Mutex<Option<&'static str>>,
-    /// The job's record, as the last wait read it.
+    /// The job's record, as this attempt last read it.
     pub(super) job_record: Mutex<Option<VersionedRecord<JobRecord>>>,
     /// True if the attempt reached its deadline while it waited for another service.
     pub(super) has_unanswered_call: AtomicBool,
@@ -102,8 +107,8 @@ pub(super) struct NoAnswer {
 }
 
 impl RunSteps {
-    pub(crate) fn of_job(fingerprint: u128) -> Self {
-        Self { job_fingerprint: Some(fingerprint), ..Self::default() }
+    pub(crate) fn of_job(fingerprint: u128, first_claimed: Option<Instant>) -> Self {
+        Self { job_fingerprint: Some(fingerprint), first_claimed, ..Self::default() }
     }
 
     /// Begins a new attempt in the same context, which takes the same steps again.
@@ -319,6 +324,20 @@ impl Context {
             cached.as_mut().filter(|cached| cached.state == CacheState::Current)
         })
         .map_err(|_| taken_over())
+    }
+
+    /// Creates the record if a step has begun and nothing is stored yet. The step may have had its effect, so a cancellation
+    /// must not keep the handler from running again.
+    pub(super) async fn note_begun_step(&self) {
+        let mut cached = self.steps().cached.lock().await;
+        let is_absent = |cached: &&mut CachedSteps| {
+            cached.state == CacheState::Current && cached.record.version().is_none()
+        };
+        if let Some(cached) = cached.as_mut().filter(is_absent)
+            && let Err(error) = cached.save(|_| {}).await
+        {
+            self.log(|| tracing::warn!(%error, "failed to store that a job has begun a step"));
+        }
     }
 
     /// Stores that the handler went on without these steps.

@@ -19,7 +19,7 @@ use crate::{
         outbox::StagedRow,
         store::{StoreErrorKind, VersionedRecord},
     },
-    base::clock::{self, millis},
+    base::clock::millis,
     message::{
         Event, MessageKind,
         codec::{Codec, fingerprint},
@@ -251,7 +251,7 @@ impl RunningWait<'_> {
         Err(Fault::poison(problem))
     }
 
-    /// An event goes before a cancellation, and a cancellation before the timeout.
+    /// The earlier of an event and a cancellation counts, and either goes before the timeout.
     async fn result(&self, records: &mut AwaitedRecords, is_over: bool) -> Result<Option<StoredStep>, Fault> {
         let (cx, target) = (self.step.cx, self.target);
         let mut next = self.next_event(records).await?;
@@ -261,13 +261,15 @@ impl RunningWait<'_> {
             *records = target.load(cx.node_inner()).await?;
             next = self.next_event(records).await?;
         }
-        if let Some((event, stamp, content)) = next {
+        // Read after the events, so that a cancellation which preceded one of them is seen.
+        let position = next.as_ref().and_then(|(_, stamp, _)| stamp.position);
+        let is_cancelled = cx.read_job(|job| job.is_cancelled_before(position)).await?;
+        if let Some((event, stamp, content)) = next.filter(|_| !is_cancelled) {
             let mut stored = StoredStep::new(&target.step, &Some(content))?;
             stored.consumed =
                 Some(ConsumedEvent { name: event.to_owned(), key: target.key.clone(), id: stamp.id });
             return Ok(Some(stored));
         }
-        let is_cancelled = cx.is_job_cancelled().await?;
         let mut stored = StoredStep::new(&target.step, &None::<Bytes>)?;
         stored.is_cancelled = is_cancelled;
         Ok((is_cancelled || is_over).then_some(stored))
@@ -294,7 +296,8 @@ impl RunningWait<'_> {
 
     /// Stores the waiter in each record. Returns `false` if one of them has changed since it was read.
     async fn enter(&self, records: &mut AwaitedRecords) -> Result<bool, Fault> {
-        let (cx, target, now) = (self.step.cx, self.target, clock::now_ms());
+        let (cx, target) = (self.step.cx, self.target);
+        let now = cx.node_inner().transport.now_ms();
         let earlier = records.iter().find_map(|record| record.value.waiter(target.waiter_id));
         let earlier = earlier.map(|waiter| waiter.until);
         let until = earlier.unwrap_or_else(|| now.saturating_add(millis(self.within)));

@@ -29,6 +29,7 @@ use crate::{
     connection::{ConnectTrouble, LinkState, ServerConnection, request::RequestInbox},
     jetstream::{
         api::{self, ApiError},
+        clock::BrokerClock,
         declare::{self, StreamInfo},
         format,
     },
@@ -101,6 +102,11 @@ async fn examine(config: &Config, stores: &StoresConfig) -> Result<Vec<Finding>,
         }
     }
     findings.extend(of_capacity(&inbox, &account, &missing, config).await);
+    if there.contains(&names.stream(StreamSource::Due)) {
+        let clock = BrokerClock::default();
+        clock.read(&inbox, &names).await;
+        findings.extend(clock.finding());
+    }
     findings.extend(of_streams);
     for source in [StreamSource::Events, StreamSource::Jobs, StreamSource::Due, StreamSource::Replays] {
         let stream = names.stream(source);

@@ -49,7 +49,7 @@ pub(crate) async fn delayed(
 }
 
 /// Returns `None` for a message that is not a readable delayed command.
-fn command(names: &NodeSubjects, stored: &StoredMessage) -> Option<DelayedCommand> {
+pub(crate) fn command(names: &NodeSubjects, stored: &StoredMessage) -> Option<DelayedCommand> {
     let header = |name: &str| Some(stored.message.headers.as_ref()?.get(name)?.as_str());
     let due = parse_time(header("Nats-Schedule")?.strip_prefix("@at ")?)?;
     let name = names.stored_name(header("Nats-Schedule-Target")?)?;

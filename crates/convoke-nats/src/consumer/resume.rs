@@ -143,7 +143,7 @@ impl EventConsumer {
         // the only event that was in hand, and none behind it was handled
         let culprit = progress.delivered.stream_seq;
         let given_up = MaxDeliverAdvisory::of(stream, &self.name, culprit, resumption.crashes);
-        MaxDeliverWatch { names: self.names.clone(), server: self.server.clone() }
+        MaxDeliverWatch { names: self.names.clone(), server: self.server.clone(), node: Default::default() }
             .give_up(&given_up)
             .await
             .map_err(|error| self.failed(&error))?;

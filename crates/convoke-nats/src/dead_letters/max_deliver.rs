@@ -3,7 +3,10 @@
 //! A message that ends every node that takes it leaves nobody to write its letter. The server stops handing it over
 //! after so many deliveries and says so in an advisory, which a stream keeps until one node has written the letter.
 
-use std::{sync::Arc, time::SystemTime};
+use std::{
+    sync::{Arc, OnceLock},
+    time::SystemTime,
+};
 
 use async_nats::{
     Message,
@@ -14,6 +17,7 @@ use convoke_core::{
     backend::transport::{Consume, Envelope, Incoming, Payload, Position, Settled, Subscription},
     codec::Codec,
     dead_letter::DeadLetter,
+    report::NodeInspector,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -38,6 +42,8 @@ const DEAD_LETTER_MAX: std::time::Duration = std::time::Duration::from_secs(10);
 pub(crate) struct MaxDeliverWatch {
     pub(crate) names: NodeSubjects,
     pub(crate) server: ServerAccess,
+    /// The node that records the state of a dead-lettered job.
+    pub(crate) node: Arc<OnceLock<NodeInspector>>,
 }
 
 /// The advisory by which the server says that it gives up a message.
@@ -94,6 +100,9 @@ impl MaxDeliverWatch {
         let subject = self.names.dead_of(service.as_deref().unwrap_or(owner.service), &letter.message.name);
         let by = Instant::now() + DEAD_LETTER_MAX;
         self.server.publisher.dead_letter(&subject, &letter, by).await.map_err(ApiError::Transport)?;
+        if let Some(node) = self.node.get().filter(|_| letter.subscription == Subscription::Jobs) {
+            node.note_dead_job(&letter).await;
+        }
         self.remove(advisory, source).await
     }
 

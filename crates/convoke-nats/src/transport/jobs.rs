@@ -6,7 +6,9 @@ use std::{
 };
 
 use async_nats::datetime;
-use convoke_core::backend::transport::{Outgoing, Receipt, TransportError, TransportErrorKind};
+use convoke_core::backend::transport::{
+    DelayedCommand, Outgoing, Receipt, TransportError, TransportErrorKind,
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
@@ -14,9 +16,13 @@ use uuid::Uuid;
 
 use super::{Transport, encode, no_name};
 use crate::{
+    admin::delayed,
     base::subjects::StreamSource,
     connection::incidents::IncidentKind,
-    jetstream::api::{self, ApiError},
+    jetstream::{
+        api::{self, ApiError},
+        stream_reader::StreamReader,
+    },
     wire,
 };
 
@@ -51,7 +57,7 @@ impl Transport {
         };
         let mut headers = wire::headers(&message.envelope, codec);
         let id = message.envelope.id();
-        let due = due.filter(|due| *due > SystemTime::now());
+        let due = due.filter(|due| *due > self.server.clock.now().unwrap_or_else(SystemTime::now));
         let (subject, _unconfirmed) = match due {
             None => (at(StreamSource::Jobs)?, None),
             Some(due) => {
@@ -79,6 +85,21 @@ impl Transport {
             Ok(Purged { purged }) => Ok(purged > 0),
             Err(error) => Err(self.unanswered(error)),
         }
+    }
+
+    pub(super) async fn find_job(
+        &self,
+        id: Uuid,
+        deadline: Instant,
+    ) -> Result<Option<DelayedCommand>, TransportError> {
+        let names = self.names()?;
+        self.writable(deadline).await?;
+        let stream = StreamReader::new(&self.server.requests, names.stream(StreamSource::Due));
+        let stored = stream
+            .last(&names.schedule(id), deadline)
+            .await
+            .map_err(|error| self.unanswered(ApiError::Transport(error)))?;
+        Ok(stored.and_then(|stored| delayed::command(names, &stored)))
     }
 
     /// The server has no limit that would refuse a schedule, so we count first.

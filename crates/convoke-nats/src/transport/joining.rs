@@ -143,7 +143,8 @@ impl Transport {
 
     /// Starts the task that makes dead letters of what the server gives up; one node of all does it.
     pub(super) fn watch_max_deliver(&self, names: &NodeSubjects) -> Result<(), TransportError> {
-        let watch = Arc::new(MaxDeliverWatch { names: names.clone(), server: self.server.clone() });
+        let (server, node) = (self.server.clone(), Arc::clone(&self.inspector));
+        let watch = Arc::new(MaxDeliverWatch { names: names.clone(), server, node });
         let subscription = Subscription::Group(MAX_DELIVER.to_owned());
         let spec = ConsumeSpec { subscription, names: Vec::new(), in_flight_max: REPLAYS_IN_FLIGHT_MAX };
         let consumer = self.consumer(StreamSource::MaxDeliver, spec, watch, MAX_DELIVER)?;

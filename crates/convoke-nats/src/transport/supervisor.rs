@@ -23,7 +23,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// A node that was ready says in its log what is wrong when it lasts for so long: another server may take the node, and a
 /// cluster that lost one chooses new leaders.
 const PASSES_WITHIN: Duration = Duration::from_secs(3);
-/// The interval at which a node checks its ID and the streams' format. It also checks when it hears of another node.
+/// The interval at which a node checks its ID, the streams' format and the server's clock. It also checks when it hears of another node.
 const LOOK: Duration = Duration::from_secs(30);
 /// A server without JetStream is asked so often before it counts as one that has none.
 const NO_API_MAX: u32 = 4;
@@ -140,7 +140,15 @@ impl TransportSupervisor {
                 seen.presence = Some(claim.await?);
             }
         }
+        self.read_clock().await;
         Ok(account)
+    }
+
+    async fn read_clock(&self) {
+        self.server.clock.read(&self.server.requests, &self.names).await;
+        if let Some(finding) = self.server.clock.finding() {
+            tracing::warn!(%finding, "the clocks differ; delays and schedules follow the server's");
+        }
     }
 
     fn provision<'a>(&'a self, account: &'a AccountInfo) -> Provision<'a> {
@@ -165,6 +173,7 @@ impl TransportSupervisor {
                 Err(error) => tracing::debug!(%error, "failed to check the streams; retrying"),
                 Ok(_missing) => {} // an operator may be restoring one, so it is recreated only when it is needed
             }
+            self.read_clock().await;
         }
     }
 

@@ -74,7 +74,7 @@ impl TestApp {
                 format!("it is waiting for {}", waits.join(" or "))
             }
             Ok(JobState::Unknown) => "no such job has started".to_owned(),
-            Ok(JobState::Done(_)) => "it is done".to_owned(),
+            Ok(JobState::Done(_) | JobState::DoneWithoutReply) => "it is done".to_owned(),
             Ok(JobState::GaveUp { error, .. }) => format!("it was dead-lettered: {error}"),
             Ok(_) => "it is running or being retried".to_owned(),
             Err(error) => error.to_string(),

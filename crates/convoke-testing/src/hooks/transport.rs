@@ -86,6 +86,16 @@ impl<H: Hooks> Transport for Hooked<dyn Transport, H> {
     fn delayed(&self, after: u64, limit: usize, deadline: Instant) -> Call<'_, DelayedPage> {
         self.inner.delayed(after, limit, deadline)
     }
+    fn find_delayed(
+        &self,
+        id: Uuid,
+        deadline: Instant,
+    ) -> Call<'_, Option<convoke_core::backend::transport::DelayedCommand>> {
+        self.inner.find_delayed(id, deadline)
+    }
+    fn broker_time(&self) -> Option<SystemTime> {
+        self.inner.broker_time()
+    }
     fn event_retention(&self) -> Option<Duration> {
         self.inner.event_retention()
     }

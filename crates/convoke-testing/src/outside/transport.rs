@@ -147,6 +147,16 @@ impl Transport for OutsideTransport {
     ) -> BoxFuture<'_, Result<DelayedPage, TransportError>> {
         self.inner.delayed(after, limit, deadline)
     }
+    fn find_delayed(
+        &self,
+        id: Uuid,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Option<convoke_core::backend::transport::DelayedCommand>, TransportError>> {
+        self.inner.find_delayed(id, deadline)
+    }
+    fn broker_time(&self) -> Option<SystemTime> {
+        self.inner.broker_time()
+    }
     fn event_retention(&self) -> Option<Duration> {
         self.inner.event_retention()
     }

@@ -187,7 +187,8 @@ async fn the_letter_of_a_command_under_a_used_key_says_why_a_replay_cannot_help(
     let journal = Journal::default();
     let app = TestApp::start(app("n1", &journal)).await;
     app.send(Pay { cents: 5 }).idempotency_key("k").await.unwrap();
-    app.enqueue(Pay { cents: 6 }).idempotency_key("k").await.unwrap();
+    app.enqueue(Pay { cents: 6 }).idempotency_key("k").after(Duration::from_secs(1)).await.unwrap();
+    app.advance(Duration::from_secs(2)).await;
     app.settled().await;
     let letters = app.dead_letters();
     let [letter] = &letters[..] else { panic!("one letter, and not {letters:?}") };

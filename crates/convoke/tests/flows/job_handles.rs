@@ -2,7 +2,7 @@
 use std::{sync::Arc, time::Duration};
 
 use convoke::{
-    App, Context, Fault,
+    App, Context,
     job::{JobErrorKind, JobState},
 };
 use convoke_testing::outside::{CrashPoint, Life, each_crash_point};
@@ -206,14 +206,15 @@ async fn a_propagated_cancellation_is_one_dead_letter() {
 
 #[tokio::test(start_paused = true)]
 async fn a_dead_lettered_job_sees_a_cancellation_when_it_is_replayed() {
+    // Its first step has begun, and has no result.
     async fn body(cx: &Context, world: &World) -> Ended {
-        if !world.effects().contains(&"mended".to_owned()) {
-            return Err(Fault::new("no paper"));
-        }
+        let is_mended = world.effects().contains(&"mended".to_owned());
+        cx.once("print", async |_| if is_mended { Ok(()) } else { Err("no paper") }).await?;
         compensating(cx, world).await
     }
     let lab = flow!(body).start().await;
-    assert_eq!(lab.end().await, "gave up: no paper");
+    let end = lab.end().await;
+    assert!(end.starts_with("gave up") && end.ends_with("no paper"), "{end}");
     lab.job().cancel().await.unwrap();
     lab.world.record("mended", uuid::Uuid::nil());
     lab.bus().letters().replay(1, Instant::now() + PERIOD).await.unwrap();

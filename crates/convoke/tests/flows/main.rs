@@ -1,9 +1,12 @@
 //! Handlers whose steps are stored, and that can wait: they may die anywhere, and each step has one effect.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[cfg(all(unix, feature = "nats", feature = "redis", feature = "postgres", feature = "sqlite"))]
+mod clocks;
 mod commits;
 mod cron;
 mod identity;
+mod job_answers;
 mod job_handles;
 mod lab;
 mod model;

@@ -1,7 +1,7 @@
 //! The state of a job at the `Location` of a 202.
 
 use axum::{Router, body::Body, extract::Request, routing};
-use convoke::{Command, Mediator};
+use convoke::{Command, Mediator, Outcome, handler};
 use convoke_axum::{ApiRouter, enqueue, job};
 use convoke_testing::TestApp;
 use ring::digest::{SHA256, digest};
@@ -14,6 +14,17 @@ use crate::till::{BROKEN, CHECKOUT, Checkout, Confirmed, Paid, app};
 #[derive(Debug, Clone, Serialize, Deserialize, Command)]
 #[command(name = "till.refund.v1")]
 struct Refund;
+
+#[derive(Debug, Clone, Serialize, Deserialize, Command)]
+#[command(name = "till.print.v1", reply = String, idempotent)]
+struct Print {
+    bytes: usize,
+}
+
+#[handler]
+async fn print(Print { bytes }: Print) -> Outcome<Print> {
+    Ok("x".repeat(bytes))
+}
 
 fn user(request: &Request) -> String {
     request.headers().get("user").and_then(|user| user.to_str().ok()).unwrap_or_default().to_owned()
@@ -76,6 +87,22 @@ async fn a_dead_lettered_job_is_failed_without_its_error() {
     let location = accept(&router, "/checkouts", &[], BROKEN).await;
     till.settled().await;
     assert_eq!(get(&router, &location).await.json(), json!({ "state": "failed", "cancelled": false }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_with_a_large_reply_is_done_and_its_key_takes_no_other_payload() {
+    let till = TestApp::start(app().function(print)).await;
+    let api = ApiRouter::new().post("/prints", enqueue::<Print>()).job("/prints/{key}", job::<Print>());
+    let router = Router::from(api).with_state(Mediator::clone(&till));
+    let post = async |bytes: usize| {
+        let request = Request::post("/prints").header("idempotency-key", "k");
+        send(&router, json(request, json!({ "bytes": bytes }).to_string())).await
+    };
+    assert_eq!(post(300_000).await.json()["duplicate"], false);
+    till.settled().await;
+    assert_eq!(get(&router, "/prints/k").await.json(), json!({ "state": "done", "reply_omitted": true }));
+    assert_eq!(post(300_000).await.json()["duplicate"], true);
+    assert_eq!(post(1).await.problem(422)["code"], "key-reused");
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::{HandlerReport, NodeAnswer, NodeQuestion};
 use crate::{
     BoxFuture,
-    backend::transport::Response,
+    backend::{dead_letter::DeadLetter, transport::Response},
     message::{
         codec::{Codec, Limits},
         error::DeliveryError,
@@ -26,6 +26,7 @@ pub(crate) trait Inspected: Send + Sync + 'static {
     fn handlers(&self) -> (u64, Vec<HandlerReport>);
     fn inspect(&self, question: NodeQuestion) -> BoxFuture<'_, NodeAnswer>;
     fn perform_job_request(self: Arc<Self>, request: Bytes) -> BoxFuture<'static, Bytes>;
+    fn note_dead_job<'a>(&'a self, letter: &'a DeadLetter) -> BoxFuture<'a, ()>;
 }
 
 impl NodeInspector {
@@ -56,6 +57,14 @@ impl NodeInspector {
     /// A request can enqueue and cancel jobs, so accept it only from clients that may send commands.
     pub async fn perform_job_request(&self, request: Bytes) -> Option<Bytes> {
         Some(self.0.upgrade()?.perform_job_request(request).await)
+    }
+
+    /// Records the state of a job that the transport has dead-lettered by itself.
+    #[doc(hidden)]
+    pub async fn note_dead_job(&self, letter: &DeadLetter) {
+        if let Some(node) = self.0.upgrade() {
+            node.note_dead_job(letter).await;
+        }
     }
 }
 

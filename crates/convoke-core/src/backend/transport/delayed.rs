@@ -1,6 +1,9 @@
 use std::time::SystemTime;
 
-use crate::message::envelope::Envelope;
+use jiff::Timestamp;
+
+use super::Transport;
+use crate::{base::clock, message::envelope::Envelope};
 
 /// One page of the enqueued commands that are not due yet.
 #[derive(Debug, Clone, Default)]
@@ -37,5 +40,22 @@ impl DelayedCommand {
     /// Creates an entry of a page.
     pub fn new(position: u64, name: impl Into<String>, envelope: Envelope, due: SystemTime) -> Self {
         Self { position, name: name.into(), envelope, due }
+    }
+}
+
+impl dyn Transport {
+    /// The time on the broker's clock, from which a delay is counted.
+    pub(crate) fn now(&self) -> SystemTime {
+        self.broker_time().unwrap_or_else(SystemTime::now)
+    }
+
+    /// Like [`now`](Self::now), but goes on with Tokio's time where a test has paused that.
+    pub(crate) fn timestamp(&self) -> Timestamp {
+        self.broker_time().and_then(|time| time.try_into().ok()).unwrap_or_else(clock::now)
+    }
+
+    /// The [`timestamp`](Self::timestamp) in Unix milliseconds.
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.timestamp().as_millisecond().try_into().unwrap_or(0)
     }
 }

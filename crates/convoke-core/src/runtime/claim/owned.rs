@@ -37,6 +37,8 @@ pub(crate) struct OwnedClaim<'a> {
     has_run: &'a AtomicBool,
     pub(crate) key: &'a ClaimKey,
     pub(crate) holder: ClaimHolder,
+    /// When the claim was requested.
+    pub(crate) since: Instant,
     /// The number of claims of the key so far.
     pub(crate) attempt: u32,
     /// The message ID of the key's first claim.
@@ -62,9 +64,9 @@ impl Drop for RunWitness<'_> {
 impl<'a> OwnedClaim<'a> {
     pub(super) fn new(message: &ClaimedMessage<'a>, grant: Grant, fingerprint: u128) -> Self {
         let ClaimedMessage { server, key, waiter, has_run, .. } = *message;
-        let Grant { holder, message_id, attempt, .. } = grant;
+        let Grant { holder, since, message_id, attempt } = grant;
         let lease = server.node.leases.hold(key.clone(), grant, server.endpoint.timeout);
-        Self { server, waiter, lease, has_run, key, holder, attempt, message_id, fingerprint }
+        Self { server, waiter, lease, has_run, key, holder, since, attempt, message_id, fingerprint }
     }
 
     /// Watches a run that is about to begin in this context.

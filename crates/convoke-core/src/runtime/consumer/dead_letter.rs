@@ -12,15 +12,28 @@ use crate::{
         metrics,
         shared::{AWAY_PAUSE, Unanswered},
     },
+    workflow::{DeadStage, note_dead_letter},
 };
 
 const STORE: &str = "store a dead letter";
 
 impl ConsumerHandlers {
-    /// Stores a dead letter, waiting for as long as the broker is unavailable. If the broker rejects it, the message is
-    /// nacked.
+    /// Dead-letters a message whose handler has not run.
     pub(super) async fn dead_letter(
         &self,
+        arrived: &ArrivedMessage,
+        handler: &str,
+        errors: Vec<String>,
+        attempts: u32,
+    ) -> WorkDone {
+        self.dead_letter_at(DeadStage::BeforeClaim, arrived, handler, errors, attempts).await
+    }
+
+    /// Stores a dead letter and, for a job, its state. It waits for as long as the broker is unavailable. If the broker rejects
+    /// the dead letter, the message is nacked.
+    pub(super) async fn dead_letter_at(
+        &self,
+        stage: DeadStage,
         arrived: &ArrivedMessage,
         handler: &str,
         errors: Vec<String>,
@@ -54,6 +67,9 @@ impl ConsumerHandlers {
             error!(attempts, error, "a message was dead-lettered: see `convoke dead show {number}`");
         });
         metrics::count_dead_letter(node, &arrived.incoming.name, handler);
+        if self.subscription == Subscription::Jobs {
+            Box::pin(note_dead_letter(&self.node, &arrived.incoming, stage, &error)).await;
+        }
         WorkDone::DeadLettered
     }
 

@@ -2,6 +2,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use tracing::warn;
 
 use super::{ArrivedMessage, ConsumerHandlers, HandlerWork, WorkDone, retry::RunsEnded};
 use crate::{
@@ -14,7 +15,7 @@ use crate::{
         claim::{ClaimEnd, ClaimedMessage, OwnedClaim, Waiter},
         outbox::CommitError,
     },
-    workflow::{self, EndedSteps, WAITED_RETENTION},
+    workflow::{self, DeadStage, EndedSteps, WAITED_RETENTION},
 };
 
 /// A group's event begun this often without an end is dead-lettered: it probably ends each node that runs it. Each replay
@@ -116,18 +117,21 @@ impl ConsumerHandlers {
         } else {
             claim.guard(self.attempts(work, Some(&claim))).await?
         };
-        let error = ended.error();
         // A dead letter is not an outcome: its replay runs under the same key.
         let done = match ended {
             RunsEnded::Answered(answer, staged, steps, _exclusive_key) => match answer.refusal() {
                 Some(refusal) => {
                     let errors = vec![format!("refused: {refusal}")];
-                    claim.guard(self.dead_letter(arrived, handler, errors, 1)).await?
+                    claim.guard(self.dead_letter_at(DeadStage::Claimed, arrived, handler, errors, 1)).await?
                 }
                 None => {
-                    // An answer that cannot be stored has nobody waiting for it.
-                    let nothing = StoredOutcome { rejected: false, answer: Bytes::new() };
-                    let outcome = work.endpoint().stored_outcome(&answer).unwrap_or(nothing);
+                    // The handler has succeeded, and must not run again only because of its reply.
+                    let outcome = work.endpoint().stored_outcome(&answer).unwrap_or_else(|error| {
+                        work.log(
+                            || warn!(%error, "failed to store the reply of a job; it is done without one"),
+                        );
+                        StoredOutcome { rejected: false, answer: Bytes::new() }
+                    });
                     let retention = steps.as_ref().map(EndedSteps::retention).unwrap_or_default();
                     let retention = retention.max(self.claim_retention(arrived));
                     claim.commit(&outcome, retention, &staged).await?;
@@ -143,11 +147,6 @@ impl ConsumerHandlers {
             }
             ended => claim.guard(self.conclude(ended, work)).await?,
         };
-        if let (Subscription::Jobs, WorkDone::DeadLettered, Some(error)) = (&self.subscription, &done, error)
-        {
-            let (name, fence) = (work.endpoint().info.name, claim.holder.fence);
-            Box::pin(workflow::note_dead_letter(&self.node, name, claim.message_id, fence, &error)).await;
-        }
         claim.release().await;
         Ok(done)
     }

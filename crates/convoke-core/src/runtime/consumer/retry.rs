@@ -22,7 +22,7 @@ use crate::{
         shared::{AWAY_PAUSE, store_backoff},
         staging::StagedMessages,
     },
-    workflow::{EndedSteps, FailedRun},
+    workflow::{DeadStage, EndedSteps, FailedRun},
 };
 
 /// The shortest delay of a postponed message, so that a delay of zero is not a busy loop.
@@ -71,15 +71,6 @@ impl RunsEnded {
         }
     }
 
-    /// The reason why the message becomes a dead letter, if it does.
-    pub(super) fn error(&self) -> Option<String> {
-        match self {
-            Self::Answered(answer, ..) => answer.refusal().map(|refusal| format!("refused: {refusal}")),
-            Self::GaveUp { fault, .. } => Some(joined(&fault.chain())),
-            Self::Waits | Self::Stopping => None,
-        }
-    }
-
     /// Takes the handler's steps, when it answered.
     pub(super) fn take_steps(&mut self) -> Option<EndedSteps> {
         match self {
@@ -103,7 +94,9 @@ impl ConsumerHandlers {
         match ended {
             RunsEnded::Stopping => WorkDone::Stopping,
             RunsEnded::GaveUp { fault, attempts } if self.subscription != Subscription::View => {
-                Box::pin(self.dead_letter(&work.arrived, work.title(), fault.chain(), attempts)).await
+                let (arrived, errors) = (&work.arrived, fault.chain());
+                Box::pin(self.dead_letter_at(DeadStage::Claimed, arrived, work.title(), errors, attempts))
+                    .await
             }
             RunsEnded::Answered(..) | RunsEnded::GaveUp { .. } | RunsEnded::Waits => WorkDone::Handled,
         }
@@ -295,10 +288,12 @@ impl ConsumerHandlers {
         cx.set_may_repeat(
             incoming.position.is_some_and(|at| at.sequence <= self.repeats_until.load(Ordering::Relaxed)),
         );
-        if let Some(OwnedClaim { key, holder, message_id, fingerprint, .. }) = claim {
+        if let Some(OwnedClaim { key, holder, since, attempt, message_id, fingerprint, .. }) = claim {
             cx.set_claim(holder.fence, *message_id);
             if self.subscription == Subscription::Jobs {
-                cx.set_job(*fingerprint);
+                // A replay can outlive the record of its first claim.
+                let is_first = *attempt == 1 && work.arrived.replay.is_none();
+                cx.set_job(*fingerprint, is_first.then_some(*since));
             }
             cx.set_place(|| OutcomeRecord::Claim(Box::new((*key).clone())));
         } else if let (Some(checkpoint), Some(_)) = (&self.checkpoint, incoming.position) {

@@ -1,12 +1,14 @@
 //! The fingerprints with which a command claims its key.
 use std::iter;
 
+use tokio::time::Instant;
+
 use super::HandlerEndpoint;
 use crate::{
-    backend::transport::Incoming,
+    backend::transport::{Incoming, Outgoing},
     message::{
-        codec::{CodecError, FINGERPRINT_HEADER, Limits},
-        payload::MessageBody,
+        codec::{Codec, CodecError, FINGERPRINT_HEADER, Limits},
+        payload::{MessageBody, Payload},
     },
 };
 
@@ -23,6 +25,18 @@ impl HandlerEndpoint {
             Some(fingerprint) => Ok(fingerprint),
             None => self.read.fingerprint(body, &incoming.payload, limits),
         }
+    }
+
+    /// Every fingerprint that this handler would try for a command that is about to be enqueued.
+    pub(crate) fn all_fingerprints(&self, job: &Outgoing, limits: &Limits) -> Result<Vec<u128>, CodecError> {
+        let (codec, bytes) = job.payload.encoded(Codec::default())?;
+        let (name, payload, envelope) =
+            (job.name.into(), Payload::Bytes { codec, bytes }, job.envelope.clone());
+        let incoming =
+            Incoming { name, payload, envelope, received: Instant::now(), position: None, stored: None };
+        let body = self.read(&incoming.payload, limits)?;
+        let first = self.fingerprint(&*body, &incoming, limits)?;
+        Ok(iter::once(first).chain(self.other_fingerprints(first, &*body, &incoming, limits)).collect())
     }
 
     /// The fingerprints to try after `tried` was a mismatch. They are computed when the first one is needed.

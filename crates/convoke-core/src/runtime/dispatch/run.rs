@@ -199,6 +199,9 @@ impl HandlerEndpoint {
             },
         };
         let cx = delivery.cx.clone();
+        if cx.may_be_cancelled() {
+            Box::pin(cx.check_not_cancelled()).await.map_err(DeliveryError::Faulted)?;
+        }
         let runs_before = cx.attempt();
         // A behaviour may panic before it has a future.
         let run = pin!(async { self.link.run(delivery).await });

@@ -12,6 +12,7 @@ use crate::{
         outcome::Never,
     },
     runtime::mediator::Mediator,
+    workflow::KeyUse,
 };
 
 /// A command that is enqueued when you await it.
@@ -33,7 +34,8 @@ pub struct Enqueue<'a, C> {
 pub struct Enqueued {
     /// The job's ID. Pass it to [`Mediator::cancel`] to cancel a job that is not due yet.
     pub id: Uuid,
-    /// True if a job with this ID was already stored.
+    /// True if the job already exists: its ID was already stored, or a job with its idempotency key is delayed, has started
+    /// or has finished.
     pub duplicate: bool,
 }
 
@@ -46,7 +48,7 @@ impl<'a, C: Command> Enqueue<'a, C> {
     /// Delays the command.
     #[doc(alias = "delay")]
     pub fn after(mut self, delay: Duration) -> Self {
-        self.due = SystemTime::now().checked_add(delay).map(Some).ok_or(delay);
+        self.due = self.mediator.node.transport.now().checked_add(delay).map(Some).ok_or(delay);
         self
     }
 
@@ -92,13 +94,17 @@ impl<'a, C: Command> Enqueue<'a, C> {
         envelope.set_key(key).map_err(SendError::Invalid)?;
         let id = envelope.id();
         let mut command = Outgoing::of(command, envelope).map_err(SendError::Invalid)?;
+        let key_use = mediator.node.key_use(&command, due, deadline).await;
+        if key_use == KeyUse::OtherPayload {
+            return Err(SendError::KeyReused);
+        }
         let span = MessageSpan::publish(&*mediator.node.transport, command.name, &mut command.envelope);
-        let stored = mediator.node.transport.enqueue(command, due, deadline).await;
+        let stored = mediator.node.store_job(command, due, deadline).await;
         if let (Some(span), Err(error)) = (span, &stored) {
             span.fail(|| error.to_string());
         }
         stored
-            .map(|receipt| Enqueued { id, duplicate: receipt.duplicate })
+            .map(|receipt| Enqueued { id, duplicate: receipt.duplicate || key_use == KeyUse::Started })
             .map_err(|error| DeliveryError::from(error).into())
     }
 }

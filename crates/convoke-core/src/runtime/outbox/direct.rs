@@ -43,7 +43,7 @@ impl NodeShared {
             let span = MessageSpan::publish(&*self.transport, name, &mut message.envelope);
             let stored = match due {
                 StagedDue::Published => self.transport.publish(message, deadline).await,
-                StagedDue::Enqueued(due) => self.transport.enqueue(message, due, deadline).await,
+                StagedDue::Enqueued(due) => self.store_job(message, due, deadline).await,
             };
             if let Err(error) = stored {
                 if let Some(span) = span {

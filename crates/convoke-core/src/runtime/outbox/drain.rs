@@ -249,7 +249,7 @@ impl NodeShared {
         let stored = async {
             match due {
                 StagedDue::Published => self.transport.publish(message, deadline).await,
-                StagedDue::Enqueued(due) => self.transport.enqueue(message, due, deadline).await,
+                StagedDue::Enqueued(due) => self.store_job(message, due, deadline).await,
             }
         };
         let away = || TransportErrorKind::TimedOut.into();

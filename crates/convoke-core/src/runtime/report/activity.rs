@@ -8,13 +8,15 @@ use super::{
 };
 use crate::{
     BoxFuture,
-    backend::report::Inspected,
+    backend::{dead_letter::DeadLetter, report::Inspected},
     base::clock::{millis, unix_ms},
+    message::error::joined,
     runtime::{
         dispatch::HandlerEndpoint,
         mediator::Mediator,
         node::{Dependency, NodeInner},
     },
+    workflow::{DeadStage, note_dead_letter},
 };
 
 /// The longest time that a dependency may take to answer for a report. Who asks gathers answers for half a second.
@@ -58,6 +60,12 @@ impl Inspected for NodeInner {
 
     fn perform_job_request(self: Arc<Self>, request: Bytes) -> BoxFuture<'static, Bytes> {
         Box::pin(async move { Mediator::of(self).jobs().perform_encoded(&request).await })
+    }
+
+    fn note_dead_job<'a>(&'a self, letter: &'a DeadLetter) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            note_dead_letter(self, &letter.message, DeadStage::Claimed, &joined(&letter.errors)).await;
+        })
     }
 }
 

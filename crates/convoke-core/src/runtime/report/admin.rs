@@ -15,11 +15,10 @@ pub use request::{JobReply, JobRequest, NewJob};
 
 use crate::{
     backend::transport::{Outgoing, PARTITION_UNKEYED, TransportErrorKind, partition_of},
-    base::clock,
     message::{MessageKind, codec::Codec, envelope::Envelope, payload::Payload},
     runtime::{dispatch::HandlerEndpoint, mediator::Mediator, tenant::TENANT_END},
     schedule::Tick,
-    workflow::UntypedJob,
+    workflow::{KeyUse, UntypedJob},
 };
 
 /// Lists, inspects, cancels and starts the jobs that this node handles, by wire name.
@@ -82,7 +81,10 @@ impl JobAdmin {
             let text = format!("`{handler}` is not a scheduled handler of this service, which has: {known}");
             return Err(JobAdminError::new(JobAdminErrorKind::NoHandler, text));
         };
-        let payload = Payload::Message(Arc::new(Tick { due: clock::now().into(), missed: 0 }));
+        let payload = Payload::Message(Arc::new(Tick {
+            due: self.mediator.node.transport.timestamp().into(),
+            missed: 0,
+        }));
         let (kind, envelope) = (MessageKind::Command, Envelope::with_id(id));
         self.store(Outgoing { name, kind, partition: PARTITION_UNKEYED, payload, envelope }, None).await?;
         Ok(name)
@@ -107,18 +109,29 @@ impl JobAdmin {
             .and_then(|()| self.mediator.node.check_tenant(&endpoint.info, Some(&envelope)))
             .map_err(|violations| invalid(format!("{command}: {violations}")))?;
         let due = |delay| {
-            SystemTime::now().checked_add(delay).ok_or_else(|| invalid("the delay is too long".to_owned()))
+            self.mediator
+                .node
+                .transport
+                .now()
+                .checked_add(delay)
+                .ok_or_else(|| invalid("the delay is too long".to_owned()))
         };
         let due = delay.map(due).transpose()?;
         let (name, partition) =
             (endpoint.info.name, body.key().map_or(PARTITION_UNKEYED, |key| partition_of(&key)));
-        self.store(Outgoing { name, kind: MessageKind::Command, partition, payload, envelope }, due).await?;
+        let job = Outgoing { name, kind: MessageKind::Command, partition, payload, envelope };
+        if self.mediator.node.key_use(&job, due, self.deadline()).await == KeyUse::OtherPayload {
+            return Err(invalid(format!(
+                "{command}: the idempotency key was used with another payload; use a new key"
+            )));
+        }
+        self.store(job, due).await?;
         Ok(name)
     }
 
     async fn store(&self, mut job: Outgoing, due: Option<SystemTime>) -> Result<(), JobAdminError> {
         job.envelope.source = Some(self.mediator.node().into());
-        let stored = self.mediator.node.transport.enqueue(job, due, self.deadline()).await;
+        let stored = self.mediator.node.store_job(job, due, self.deadline()).await;
         stored.map(drop).map_err(|error| {
             let fate = match error.kind() {
                 TransportErrorKind::TimedOut | TransportErrorKind::Disconnected => "may or may not be stored",

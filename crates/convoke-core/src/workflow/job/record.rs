@@ -10,8 +10,7 @@ use crate::{
         format::{RecordFormat, UnknownFields},
         store::{RecordContent, StoreError, VersionedRecord},
     },
-    message::outcome::Fault,
-    runtime::{context::Context, node::NodeInner},
+    runtime::node::NodeInner,
 };
 
 #[derive(Serialize, Deserialize)]
@@ -25,6 +24,9 @@ pub(in crate::workflow) struct JobRecord {
     /// Why the job was dead-lettered.
     pub(super) error: Option<String>,
     pub(in crate::workflow) is_cancelled: bool,
+    /// The epoch and the last sequence number of the event stream when the job was cancelled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) cancelled_after: Option<(u64, u64)>,
     #[serde(flatten)]
     unknown: UnknownFields,
 }
@@ -52,6 +54,7 @@ impl Default for JobRecord {
             waits: Vec::new(),
             error: None,
             is_cancelled: false,
+            cancelled_after: None,
             unknown: UnknownFields::default(),
         }
     }
@@ -71,6 +74,11 @@ impl JobRecord {
         VersionedRecord::load(&node.stores.inbox, Self::scope(node, command, message_id)).await
     }
 
+    /// Returns `true` if the job was cancelled, unless the event at this position is known to have been stored before that.
+    pub(in crate::workflow) fn is_cancelled_before(&self, event: Option<(u64, u64)>) -> bool {
+        self.is_cancelled && event.zip(self.cancelled_after).is_none_or(|(event, last)| event > last)
+    }
+
     /// Notes how the attempt with this fencing token ended. Returns `false` if a later attempt has already done so.
     pub(in crate::workflow) fn note(
         &mut self,
@@ -85,15 +93,5 @@ impl JobRecord {
         self.service.clone_from(&node.identity.service);
         (self.fence, self.waits, self.error) = (fence, waits.to_vec(), error.map(str::to_owned));
         true
-    }
-}
-
-impl Context {
-    /// Reads the job's record, and keeps it for the write that suspends the job.
-    pub(in crate::workflow) async fn is_job_cancelled(&self) -> Result<bool, Fault> {
-        let record = JobRecord::load(self.node_inner(), self.name(), self.id()).await.map_err(Fault::new)?;
-        let is_cancelled = record.value.is_cancelled;
-        *self.steps().job_record.lock() = Some(record);
-        Ok(is_cancelled)
     }
 }

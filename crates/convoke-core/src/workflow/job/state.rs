@@ -36,6 +36,8 @@ pub enum JobState<R> {
     },
     /// The job has finished with this outcome.
     Done(R),
+    /// The job has succeeded, but its reply was larger than 256 KiB or could not be encoded, and was not stored.
+    DoneWithoutReply,
 }
 
 /// An event that a workflow is waiting for.
@@ -71,6 +73,7 @@ impl<R> JobState<R> {
             Self::Retrying => JobState::Retrying,
             Self::GaveUp { error, is_cancelled } => JobState::GaveUp { error, is_cancelled },
             Self::Done(outcome) => JobState::Done(map(outcome)?),
+            Self::DoneWithoutReply => JobState::DoneWithoutReply,
         })
     }
 }

@@ -107,6 +107,7 @@ impl JobReport {
                 result: Some(bounded(error.into())),
                 ..plain(JobPhase::DeadLettered)
             },
+            JobState::DoneWithoutReply => plain(JobPhase::Done),
             JobState::Done(outcome) => {
                 let state = if outcome.rejected { JobPhase::Rejected } else { JobPhase::Done };
                 let payload = Payload::Bytes { codec: StoredOutcome::CODEC, bytes: outcome.answer };

@@ -1,0 +1,413 @@
+//! What `enqueue`, `cancel` and `state` answer is true of the job.
+use std::{
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use convoke::{
+    App, Command, Context, Event, Failure, Invalid, Mediator, Message, Never, Node, Outcome, SendError,
+    State, Stores,
+    backend::{
+        outbox::{OutboxCommit, OutboxStore, RelaySettings, SplitCommit},
+        store::StoreError,
+    },
+    handler,
+    in_process::InProcessStores,
+    job::{JobErrorKind, JobState},
+    wiring::kind,
+};
+use convoke_testing::{
+    eventually_within,
+    hooks::{Call, Hooks, hooked_stores},
+};
+use serde::{Deserialize, Serialize};
+use tokio::{sync::Semaphore, time::sleep};
+
+const SOON: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_hours(1);
+
+/// Does what it says.
+#[derive(Debug, Clone, Serialize, Deserialize, Command)]
+#[command(name = "office.task.v1", reply = String, idempotent, validate = Task::check)]
+struct Task {
+    what: String,
+}
+
+/// The same command in a version that validates nothing and takes any value.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct LaxTask {
+    what: serde_json::Value,
+}
+
+impl Message for LaxTask {
+    const NAME: &'static str = Task::NAME;
+    type Kind = kind::Command;
+    type Reply = String;
+    type Error = Never;
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, Event)]
+#[event(name = "office.signed.v1", key = form)]
+struct Signed {
+    form: String,
+}
+
+impl Task {
+    fn check(&self) -> Result<(), Invalid> {
+        if self.what.is_empty() { Err(Invalid::field("what", "must not be empty")) } else { Ok(()) }
+    }
+}
+
+fn task(what: &str) -> Task {
+    Task { what: what.to_owned() }
+}
+
+#[derive(Clone)]
+struct Desk {
+    begun: Arc<Mutex<Vec<String>>>,
+    /// Each permit ends one `block`.
+    gate: Arc<Semaphore>,
+}
+
+#[handler(concurrency = 1, timeout = "2m")]
+async fn work(Task { what }: Task, cx: &Context, State(desk): State<Desk>) -> Outcome<Task> {
+    desk.begun.lock().unwrap().push(what.clone());
+    match &*what {
+        "block" => desk.gate.acquire().await.unwrap().forget(),
+        "postpone" => return Err(Failure::later(Duration::from_secs(30))),
+        "retry" => return Err(Failure::later(Duration::from_secs(5))),
+        "export" => return Ok("x".repeat(300_000)),
+        "stage" => {
+            return Ok(cx.enqueue_after(HOUR, task("remind")).idempotency_key("staged").id().to_string());
+        }
+        "early" | "late" => {
+            return Ok(match cx.wait::<Signed>(&what, HOUR).await {
+                Err(fault) if fault.is_cancelled() => "cancelled".to_owned(),
+                signed => signed?.map_or("expired", |_| "signed").to_owned(),
+            });
+        }
+        _ => {}
+    }
+    Ok(what)
+}
+
+struct Office {
+    node: Node,
+    acme: Mediator,
+    desk: Desk,
+}
+
+impl Office {
+    async fn open(backends: impl FnOnce(App) -> App) -> Self {
+        let desk = Desk { begun: Arc::default(), gate: Arc::new(Semaphore::new(0)) };
+        let app = App::new("office").tenant("tenant").state(desk.clone()).function(work).awaits::<Signed>();
+        let node = backends(app).start().await.unwrap();
+        node.ready(SOON).await.unwrap();
+        Self { acme: node.mediator().with_header("tenant", "acme"), node, desk }
+    }
+
+    async fn in_process() -> Self {
+        Self::open(|app| app).await
+    }
+
+    fn runs(&self, what: &str) -> usize {
+        self.desk.begun.lock().unwrap().iter().filter(|begun| *begun == what).count()
+    }
+
+    /// Enqueues a task under its own name as the key, and waits for a state.
+    async fn start(&self, what: &str, state: &str) {
+        self.acme.enqueue(task(what)).idempotency_key(what).await.unwrap();
+        self.reaches(what, state).await;
+    }
+
+    /// Waits until the job's state, as `Debug` prints it, contains this text.
+    async fn reaches(&self, key: &str, wanted: &str) {
+        eventually_within(SOON, wanted, async || {
+            let state = format!("{:?}", self.acme.job::<Task>(key).state().await);
+            if state.contains(wanted) { Ok(()) } else { Err(state) }
+        })
+        .await;
+    }
+
+    /// Occupies the handler's only slot.
+    async fn block(&self) {
+        let before = self.runs("block");
+        self.acme.enqueue(task("block")).await.unwrap();
+        eventually_within(SOON, "the slot is taken", async || self.runs("block") > before).await;
+    }
+
+    async fn cancels_a_job_that_waits_for_a_slot(&self) {
+        self.block().await;
+        self.start("mail", "Running").await;
+        self.acme.job::<Task>("mail").cancel().await.unwrap();
+        self.desk.gate.add_permits(1);
+        self.reaches("mail", "before its handler began\", is_cancelled: true").await;
+        assert_eq!(self.runs("mail"), 0);
+    }
+
+    async fn orders_events_and_cancellations(&self) {
+        let sign = async |form: &str| self.acme.publish(Signed { form: form.to_owned() }).await.unwrap();
+        self.start("early", "Waiting").await;
+        self.start("late", "Waiting").await;
+        self.block().await;
+        sign("early").await;
+        self.reaches("early", "Running").await; // its event is stored, and it waits for the slot
+        for key in ["early", "late"] {
+            self.acme.job::<Task>(key).cancel().await.unwrap();
+        }
+        sign("late").await;
+        eventually_within(SOON, "both events are stored", async || {
+            let reports = self.acme.node_reports().await;
+            let handlers = reports.iter().flat_map(|report| &report.handlers);
+            handlers.filter(|handler| handler.message == "office.signed.v1").any(|handler| handler.runs >= 2)
+        })
+        .await;
+        self.desk.gate.add_permits(1);
+        self.reaches("early", r#"Done(Ok("signed"))"#).await;
+        self.reaches("late", r#"Done(Ok("cancelled"))"#).await;
+    }
+
+    async fn cancels_every_delayed_copy(&self) {
+        let globex = self.node.mediator().with_header("tenant", "globex");
+        let remind = async |tenant: &Mediator, key: &str| {
+            tenant.enqueue(task("remind")).idempotency_key(key).after(HOUR).await.unwrap()
+        };
+        let (first, foreign) = (remind(&self.acme, "k").await, remind(&globex, "k").await);
+        let second = remind(&self.acme, "k").await;
+        assert!(self.acme.cancel(second.id).await.unwrap());
+        assert!(!self.acme.cancel(first.id).await.unwrap(), "the first copy was left");
+        assert_eq!([first, foreign, second].map(|job| job.duplicate), [false, false, true]);
+        assert!(globex.cancel(foreign.id).await.unwrap(), "another tenant's job was removed");
+
+        let again = remind(&self.acme, "k").await;
+        assert!(!again.duplicate && self.acme.cancel(again.id).await.unwrap(), "the key is free again");
+
+        self.acme.enqueue(task("remind")).idempotency_key("ran").await.unwrap();
+        self.reaches("ran", "Done").await;
+        let late = remind(&self.acme, "ran").await;
+        assert!(late.duplicate && !self.acme.cancel(late.id).await.unwrap(), "the job has run");
+    }
+
+    async fn rejects_another_payload(&self) {
+        self.start("csv", "Done").await;
+        let other = self.acme.enqueue(task("pdf")).idempotency_key("csv").await;
+        assert!(matches!(other, Err(SendError::KeyReused)), "{other:?}");
+        assert!(self.acme.enqueue(task("csv")).idempotency_key("csv").await.unwrap().duplicate);
+        let globex = self.node.mediator().with_header("tenant", "globex");
+        assert!(!globex.enqueue(task("pdf")).idempotency_key("csv").await.unwrap().duplicate);
+    }
+
+    async fn reports_a_large_reply(&self) {
+        self.start("export", "DoneWithoutReply").await;
+        let report = self.acme.jobs().report("office.task.v1", "acme/export").await.unwrap();
+        assert_eq!((&*report.state.to_string(), report.result, self.runs("export")), ("done", None, 1));
+    }
+
+    async fn reports_unreadable_jobs(&self) {
+        for (key, what, error) in
+            [("invalid", "".into(), "must not be empty"), ("odd", true.into(), "undecodable")]
+        {
+            self.acme.enqueue(LaxTask { what }).idempotency_key(key).await.unwrap();
+            self.reaches(key, error).await;
+            let report = self.acme.jobs().report("office.task.v1", &format!("acme/{key}")).await.unwrap();
+            assert_eq!(report.state.to_string(), "dead-lettered");
+            assert_eq!(self.acme.job::<Task>(key).cancel().await.unwrap_err().kind(), JobErrorKind::Finished);
+            let globex = self.node.mediator().with_header("tenant", "globex");
+            assert_eq!(globex.job::<Task>(key).state().await.unwrap(), JobState::Unknown);
+            self.start(key, "Done").await; // a corrected command can use the key
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_is_cancelled_while_it_waits_for_a_slot_does_not_begin() {
+    Office::in_process().await.cancels_a_job_that_waits_for_a_slot().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_is_cancelled_between_two_runs_does_not_begin_again() {
+    let office = Office::in_process().await;
+    for (what, state) in [("postpone", "Retrying"), ("retry", "Running")] {
+        office.start(what, state).await;
+        office.acme.job::<Task>(what).cancel().await.unwrap();
+        office.reaches(what, "is_cancelled: true").await;
+        assert_eq!(office.runs(what), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_event_from_before_the_cancellation_ends_a_wait() {
+    Office::in_process().await.orders_events_and_cancellations().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn cancelling_a_delayed_job_removes_every_copy_with_its_key() {
+    Office::in_process().await.cancels_every_delayed_copy().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn cancelling_a_staged_job_removes_every_copy_with_its_key() {
+    let office = Office::in_process().await;
+    office.acme.send(task("stage")).await.unwrap();
+    let second = office.acme.send(task("stage")).await.unwrap();
+    assert!(office.acme.cancel(second.parse().unwrap()).await.unwrap());
+    sleep(2 * HOUR).await;
+    assert_eq!(office.runs("remind"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_payload_under_the_key_of_a_finished_job_is_rejected() {
+    Office::in_process().await.rejects_another_payload().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_whose_reply_is_too_large_to_store_is_done() {
+    Office::in_process().await.reports_a_large_reply().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_invalid_or_undecodable_job_is_reported_as_dead_lettered() {
+    Office::in_process().await.reports_unreadable_jobs().await;
+}
+
+/// Counts the reads of records, and rejects commits with staged messages.
+#[derive(Default)]
+struct StrictStore(AtomicUsize);
+
+impl Hooks for StrictStore {
+    async fn load<T: Send>(&self, call: Call<'_, T>) -> Result<T, StoreError> {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        call.await
+    }
+
+    async fn commit(
+        &self,
+        inner: &dyn OutboxStore,
+        outbox: &RelaySettings,
+        commit: OutboxCommit<'_>,
+    ) -> Result<SplitCommit, StoreError> {
+        if commit.rows.is_empty() {
+            inner.commit_by_key(outbox, commit).await
+        } else {
+            Err(StoreError::refused("no rows"))
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_whose_commit_is_rejected_is_reported_as_dead_lettered() {
+    let stores =
+        hooked_stores(Stores::with_outbox(InProcessStores::default()), Arc::new(StrictStore::default()));
+    Office::open(|app| app.stores(stores)).await.start("stage", "GaveUp").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_starts_immediately_reads_no_record() {
+    let hooks = Arc::new(StrictStore::default());
+    let office = Office::open(|app| {
+        app.stores(hooked_stores(Stores::with_outbox(InProcessStores::default()), hooks.clone()))
+    })
+    .await;
+    let before = hooks.0.load(Ordering::Relaxed);
+    office.start("mail", "Done").await;
+    assert_eq!(hooks.0.load(Ordering::Relaxed), before);
+}
+
+#[cfg(all(unix, feature = "nats", feature = "redis", feature = "postgres", feature = "sqlite"))]
+mod on_servers {
+    use convoke::{
+        BoxFuture,
+        backend::transport::{Consume, ConsumeSpec, Incoming, Settled, Subscription},
+        nats, redis,
+        sql::{
+            self,
+            sqlx::{PgPool, SqlitePool},
+        },
+    };
+    use convoke_testing::{
+        hooks::hooked_transport,
+        servers::{NatsServer, PostgresServer, RedisServer},
+    };
+
+    use super::*;
+
+    impl Office {
+        async fn answers_truly(&self) {
+            self.cancels_a_job_that_waits_for_a_slot().await;
+            self.orders_events_and_cancellations().await;
+            self.cancels_every_delayed_copy().await;
+            self.rejects_another_payload().await;
+            self.reports_a_large_reply().await;
+            self.reports_unreadable_jobs().await;
+        }
+    }
+
+    async fn answers_are_true(stores: impl FnOnce(&nats::Transport) -> Stores) {
+        let Some(server) = NatsServer::start_or_skip("the answers about jobs").await else { return };
+        let transport = nats::Transport::connect(server.url()).await.unwrap();
+        let office = Office::open(|app| app.stores(stores(&transport)).transport(transport)).await;
+        office.answers_truly().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_answers_about_jobs_are_true_on_nats() {
+        answers_are_true(|transport| transport.stores().into()).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_answers_about_jobs_are_true_on_redis() {
+        let Some(server) = RedisServer::start_or_skip("the answers about jobs").await else { return };
+        let stores = redis::Stores::connect(server.url()).await.unwrap();
+        answers_are_true(|_| stores.into()).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_answers_about_jobs_are_true_on_postgres() {
+        let postgres = PostgresServer::builder().option("fsync", "off");
+        let Some(server) = postgres.start_or_skip("the answers about jobs").await else { return };
+        let pool = PgPool::connect(&server.url()).await.unwrap();
+        sql::Stores::migrate(&pool).await.unwrap();
+        let stores = sql::Stores::connect(&pool).await.unwrap();
+        answers_are_true(|_| stores.into()).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_answers_about_jobs_are_true_on_sqlite() {
+        let folder = tempfile::tempdir().unwrap();
+        let url = format!("sqlite://{}/office.db?mode=rwc", folder.path().display());
+        let pool = SqlitePool::connect(&url).await.unwrap();
+        sql::Stores::migrate(&pool).await.unwrap();
+        let stores = sql::Stores::connect(&pool).await.unwrap();
+        let office = Office::open(|app| app.stores(stores)).await;
+        office.answers_truly().await;
+    }
+
+    /// Never settles a job, like a node that crashes.
+    struct Crashing;
+
+    impl Consume for Crashing {
+        fn consume(&self, _: Incoming) -> BoxFuture<'static, Settled> {
+            Box::pin(async { panic!("this job ends whoever takes it") })
+        }
+    }
+
+    impl Hooks for Crashing {
+        fn consumer(&self, spec: &ConsumeSpec, consume: Arc<dyn Consume>) -> Arc<dyn Consume> {
+            if spec.subscription == Subscription::Jobs { Arc::new(Self) } else { consume }
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_job_at_the_delivery_limit_is_reported_as_dead_lettered() {
+        let Some(server) = NatsServer::start_or_skip("the delivery limit").await else { return };
+        let config = nats::Config::new(server.url()).ack_wait(Duration::from_millis(300)).deliveries_max(2);
+        let transport = nats::Transport::connect_with(config).await.unwrap();
+        let backends = |app: App| {
+            app.stores(transport.stores()).transport(hooked_transport(transport, Arc::new(Crashing)))
+        };
+        Office::open(backends).await.start("mail", "never acknowledged").await;
+    }
+}
