@@ -122,8 +122,7 @@ impl Built {
         let Self { singletons, scheduled, wraps, carried, awaited, .. } = self;
         transport.open(&identity).await?;
         nowhere_to_park(&registered, &*transport)?;
-        let mut shared = shared(identity, config, transport, stores);
-        let shared = shared(identity, config, transport, stores, self.tenant_header.clone());
+        let mut shared = shared(identity, config, transport, stores, self.tenant_header.clone());
         let writes = shared.relay.as_ref().is_some_and(OutboxRelay::takes_writes);
         let endpoint = |(place, handler)| {
             Arc::new(HandlerEndpoint::new(

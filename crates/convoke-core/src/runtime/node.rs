@@ -159,7 +159,6 @@ impl Deref for NodeInner {
 /// accepting messages immediately and does not wait for in-flight work.
 pub struct Node {
     inner: Arc<NodeInner>,
-    _relaying: Option<RelayTask>,
     _pairing: JoinSet<()>,
     relaying: Option<RelayTask>,
     singletons: JoinSet<()>,
@@ -170,17 +169,11 @@ pub struct Node {
 
 impl Node {
     pub(crate) fn new(inner: Arc<NodeInner>, pairing: JoinSet<()>) -> Self {
-        let _relaying = RelayTask::start(&inner);
-        let projections = Projections::start(&inner);
-        Self {
-            inner,
-            _relaying,
-            _pairing: pairing,
-    pub(crate) fn new(inner: Arc<NodeInner>) -> Self {
         let relaying = RelayTask::start(&inner);
         let projections = Projections::start(&inner);
         Self {
             inner,
+            _pairing: pairing,
             relaying,
             singletons: JoinSet::new(),
             schedules: JoinSet::new(),

@@ -5,10 +5,8 @@ use convoke_core::{
     BoxFuture, Profile,
     backend::{
         outbox::{
-            Committed, OutboxCommit, OutboxStore, RelaySettings, RoutingKey, RowResult, SlotLease, SlotState,
-            SplitCommit, Writes,
             AwaitedRows, Committed, OutboxCommit, OutboxStore, RelaySettings, RoutingKey, RowResult,
-            SlotLease, SlotState, Writes,
+            SlotLease, SlotState, SplitCommit, Writes,
         },
         projection::ProjectionStore,
         store::{
