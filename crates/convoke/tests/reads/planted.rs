@@ -12,8 +12,8 @@ use convoke::{
     BoxFuture, Stores,
     backend::{
         outbox::{
-            Committed, OutboxCommit, OutboxStore, RelaySettings, RoutingKey, RowResult, SlotLease, SlotState,
-            SplitCommit, Writes,
+            AwaitedRows, Committed, OutboxCommit, OutboxStore, RelaySettings, RoutingKey, RowResult,
+            SlotLease, SlotState, SplitCommit, Writes,
         },
         projection::{
             HistoryPage, KeptEvent, ProjectionBatch, ProjectionKey, ProjectionStore, StoredProjection,
@@ -54,6 +54,7 @@ struct Planted<T: ?Sized> {
     plant: Plant,
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl OutboxStore for Planted<dyn OutboxStore> {
     fn slots(&self) -> u16 {
         self.inner.slots()
@@ -95,6 +96,17 @@ impl OutboxStore for Planted<dyn OutboxStore> {
             _ => self.inner.drained(outbox, deadline),
         }
     }
+    fn drained_for<'a>(
+        &'a self,
+        outbox: &'a RelaySettings,
+        awaited: &'a AwaitedRows,
+        deadline: Instant,
+    ) -> Reply<'a, ()> {
+        match self.plant {
+            Plant::NoDrain | Plant::OldOutbox => self.drained(outbox, deadline),
+            _ => self.inner.drained_for(outbox, awaited, deadline),
+        }
+    }
     fn projections(&self) -> Option<Arc<dyn ProjectionStore>> {
         let store = Planted { inner: self.inner.projections()?, plant: self.plant };
         Some(Arc::new(PlantedProjections { store, has_broken: Arc::default() }))
@@ -106,6 +118,7 @@ struct PlantedProjections {
     has_broken: Arc<AtomicBool>,
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl ProjectionStore for PlantedProjections {
     fn load<'a>(&'a self, key: &'a ProjectionKey) -> Reply<'a, Option<StoredProjection>> {
         self.store.inner.load(key)
@@ -163,12 +176,16 @@ struct PlantedBatch {
     has_broken: Arc<AtomicBool>,
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl ProjectionBatch for PlantedBatch {
     fn applied<'a>(&'a mut self, _: &'a [Uuid]) -> Reply<'a, Vec<Uuid>> {
         Box::pin(async { Ok(Vec::new()) })
     }
     fn lend(&self) -> Arc<dyn Any + Send + Sync> {
         self.inner.lend()
+    }
+    fn admit_event(&mut self) -> bool {
+        self.inner.admit_event()
     }
     fn keep<'a>(&'a mut self, events: &'a [KeptEvent]) -> Reply<'a, ()> {
         self.inner.keep(events)
