@@ -40,6 +40,9 @@ where
         if D::ONE_WRITER && script.needs_foreign_keys_off() {
             execute::<D>(connection, "PRAGMA foreign_keys = OFF").await?; // it has no effect in a transaction
         }
+        if D::ONE_WRITER && script.renames_old_table() {
+            execute::<D>(connection, "PRAGMA legacy_alter_table = ON").await?;
+        }
         if D::ONE_WRITER && !script.has_transaction {
             self.run_script(connection).await?; // SQLite's only lock is a transaction
         }

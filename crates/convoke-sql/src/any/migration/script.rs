@@ -49,18 +49,28 @@ impl Script {
     /// Returns `true` if it turns SQLite's foreign keys off, or rebuilds a table. With them on, dropping the old table would
     /// delete the rows that refer to it.
     pub(super) fn needs_foreign_keys_off(&self) -> bool {
-        let last_names = |start, phrase| {
-            let found =
-                self.statements.iter().filter(move |one| one.starts_with(&[start]) && one.contains(phrase));
-            found.filter_map(|one| one.names().next_back())
-        };
         let turns_off = |one: &SqlStatement<'_>| {
             one.names().any(|name| name == "foreign_keys")
                 && one.names().any(|name| ["off", "0", "false", "no"].contains(&&*name))
         };
         self.statements.iter().any(|one| one.starts_with(&["PRAGMA"]) && turns_off(one))
-            || last_names("ALTER", "RENAME TO")
-                .any(|to| last_names("DROP", "DROP TABLE").any(|old| old == to))
+            || self.has_in_order(dropped_table, renamed_table)
+            || self.has_in_order(dropped_table, created_table)
+            || self.renames_old_table()
+    }
+
+    /// Returns `true` if it renames a table and then drops it. By default, SQLite would make other tables refer to the new name.
+    pub(super) fn renames_old_table(&self) -> bool {
+        self.has_in_order(renamed_table, dropped_table)
+    }
+
+    /// Returns `true` if `first` finds a table's name in one statement, and `then` finds the same name in a later one.
+    fn has_in_order(&self, first: FindTable, then: FindTable) -> bool {
+        let mut found = Vec::new();
+        self.statements.iter().any(|one| {
+            found.extend(first(one));
+            then(one).is_some_and(|name| found.contains(&name))
+        })
     }
 
     /// Returns `true` if it may create an index of this name.
@@ -69,6 +79,23 @@ impl Script {
             self.statements.iter().filter(|one| one.starts_with(&["CREATE INDEX", "CREATE UNIQUE"]));
         creates.any(|one| one.names().any(|name| name == index.to_lowercase()))
     }
+}
+
+type FindTable = fn(&SqlStatement<'_>) -> Option<String>;
+
+fn dropped_table(statement: &SqlStatement<'_>) -> Option<String> {
+    statement.names().next_back().filter(|_| statement.starts_with(&["DROP TABLE"]))
+}
+
+/// Returns the new name.
+fn renamed_table(statement: &SqlStatement<'_>) -> Option<String> {
+    let is_rename = statement.starts_with(&["ALTER TABLE"]) && statement.contains("RENAME TO");
+    statement.names().next_back().filter(|_| is_rename)
+}
+
+fn created_table(statement: &SqlStatement<'_>) -> Option<String> {
+    let head = statement.names().take_while(|word| word != "(" && word != "as");
+    head.last().filter(|_| statement.starts_with(&["CREATE TABLE"]))
 }
 
 fn is_control(statement: &SqlStatement<'_>) -> bool {

@@ -13,6 +13,8 @@ const REBUILD: &str = r#"CREATE TABLE new_accounts (id TEXT PRIMARY KEY NOT NULL
     INSERT INTO new_accounts SELECT * FROM accounts; DROP TABLE accounts; ALTER TABLE new_accounts RENAME TO "Accounts";"#;
 const RECREATE: &str = "CREATE TEMP TABLE copy AS SELECT * FROM accounts; DROP TABLE accounts;
     CREATE TABLE accounts (id TEXT PRIMARY KEY NOT NULL); INSERT INTO accounts SELECT * FROM copy;";
+const RENAME_FIRST: &str = "ALTER TABLE accounts RENAME TO old; CREATE TABLE accounts (id TEXT PRIMARY KEY);
+    INSERT INTO accounts SELECT * FROM old; DROP TABLE old";
 
 async fn entries(database: &Database) -> Vec<String> {
     texts(database, "SELECT account FROM entries ORDER BY 1").await
@@ -26,6 +28,8 @@ async fn rebuilding_a_table_keeps_the_rows_that_refer_to_it() {
         format!("pragma foreign_keys=0;\r\nBEGIN TRANSACTION; {RECREATE} PRAGMA foreign_key_check; COMMIT;"),
         format!("COMMIT; PRAGMA main.foreign_keys('no'); BEGIN; {RECREATE} COMMIT; BEGIN"),
         REBUILD.to_owned(),
+        RECREATE.to_owned(),
+        RENAME_FIRST.to_owned(),
     ] {
         let sql = &*sql.leak();
         database.migrate("bank", &[TABLES, Migration::new(sql, sql)]).await.unwrap();
@@ -40,9 +44,8 @@ async fn rebuilding_a_table_keeps_the_rows_that_refer_to_it() {
 #[tokio::test]
 async fn a_migration_that_breaks_a_foreign_key_is_rolled_back() {
     let (_folder, database) = sqlite().await;
-    let renames_first = "ALTER TABLE accounts RENAME TO old; CREATE TABLE accounts (id TEXT PRIMARY KEY);
-        INSERT INTO accounts SELECT * FROM old; DROP TABLE old";
-    for sql in ["PRAGMA foreign_keys = OFF; DELETE FROM accounts", renames_first] {
+    let copies_nothing = "DROP TABLE accounts; CREATE TABLE accounts (id TEXT PRIMARY KEY)";
+    for sql in ["PRAGMA foreign_keys = OFF; DELETE FROM accounts", copies_nothing] {
         let error = refusal(&database, &[TABLES, Migration::new("broken", sql)]).await;
         assert!(error.contains("a foreign key of `entries`"), "{error}");
         assert_eq!(texts(&database, "SELECT id FROM accounts ORDER BY 1").await, ["ann", "bob"]);
