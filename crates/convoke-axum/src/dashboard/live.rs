@@ -191,6 +191,8 @@ impl LiveFeed {
                 self.can_replay,
             );
             updates.send_replace(Some(Arc::new(update)));
+            // After a slow round the next tick is due at once, and the viewers' tasks would wait behind this one.
+            tokio::task::yield_now().await;
         }
     }
 
