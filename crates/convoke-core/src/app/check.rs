@@ -379,7 +379,7 @@ fn process_local(infos: &[&HandlerInfo], stores: &Stores) -> Vec<String> {
         .map(|info| {
             format!(
                 "`{}` at {} must run once across all nodes, but other nodes cannot reach these stores: add \
-                 `.stores(..)` on NATS, Redis or Postgres",
+                 `.stores(..)` on NATS, Redis or Postgres, or change the database from SQLite to Postgres",
                 info.title, info.at
             )
         })

@@ -96,7 +96,7 @@ async fn with_nats(mut app: App, settings: &Settings) -> Result<App, Error> {
     }
     let Some(config) = settings.nats.clone() else {
         warn!(
-            "running without a broker: messages stay in this process and are lost when it exits; set NATS_URL to run several nodes"
+            "running without a broker: messages stay in this process and are lost when it exits; set NATS_URL to run several nodes, on a store other than SQLite"
         );
         return Ok(app);
     };

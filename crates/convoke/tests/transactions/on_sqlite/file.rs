@@ -50,7 +50,11 @@ async fn a_stop_leaves_every_commit_in_the_file_and_closes_it() {
             node.stop().await;
         }
         assert_eq!(orders_in_a_copy(&file).await, 20);
-        assert_eq!(folder.path().read_dir().unwrap().count(), 1, "the -wal and -shm files are gone");
+        // A connection whose statement was cancelled closes on its own thread.
+        eventually("the -wal and -shm files are gone", async || {
+            folder.path().read_dir().unwrap().count() == 1
+        })
+        .await;
         assert_eq!(database.execute("DELETE FROM orders").await.unwrap(), 20, "the handle still works");
     }
 }
