@@ -1,4 +1,7 @@
 //! What the stores need of a database.
+pub(crate) mod check;
+pub(crate) mod sqlite_file;
+
 use std::time::Duration;
 
 use convoke_core::{
@@ -9,15 +12,15 @@ use convoke_core::{
     },
 };
 use sqlx::{Connection, Database, Pool, Row, SqlStr, TypeInfo, ValueRef, pool::PoolOptions};
+use tokio::time::timeout;
 use uuid::Uuid;
 
-use crate::{
-    Config,
-    check::Examined,
-    connection::LaneConnection,
-    outbox_append::append_slot_by_slot,
-    statement::{Dialect, Statement},
+use crate::base::{
+    config::Config,
+    error::{NO_RESPONSE, POOLER_HINT, unavailable},
+    statement::Dialect,
 };
+use check::Examined;
 
 /// The longest time that a transaction may be idle while it holds locks on Convoke's tables. Its process is frozen or cut off then,
 /// and Postgres ends it.
@@ -93,17 +96,16 @@ pub trait SqlDatabase: Database + Sized {
     ) -> BoxFuture<'a, Result<Vec<StoredRow>, sqlx::Error>> {
         Box::pin(async { Ok(Vec::new()) })
     }
-    /// Appends rows to the outbox, and returns the reservation of each slot in ascending order. If a slot is full, there are fewer
-    /// reservations than slots.
-    ///
-    /// Slots must be locked in ascending order, or commits could deadlock each other.
+    /// Runs the statement that appends any number of rows to the outbox, with the rows as arrays. A database without arrays
+    /// returns no rows.
     #[doc(hidden)]
     fn append_rows<'a>(
-        connection: &'a mut LaneConnection<Self>,
-        outbox: &'a RelaySettings,
-        slots: &'a RowsBySlot,
+        _connection: &'a mut Self::Connection,
+        _sql: &'static str,
+        _outbox: &'a RelaySettings,
+        _slots: &'a RowsBySlot,
     ) -> BoxFuture<'a, Result<Vec<StoredRow>, sqlx::Error>> {
-        Box::pin(append_slot_by_slot::<Self>(connection, outbox, slots))
+        Box::pin(async { Ok(Vec::new()) })
     }
     /// Runs one statement and returns its rows.
     #[doc(hidden)]
@@ -132,7 +134,7 @@ pub enum Durability {
 
 /// The number of connections for each lane of the stores.
 #[doc(hidden)]
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub struct ConnectionShares {
     pub(crate) statements: u32,
     pub(crate) transactions: u32,
@@ -196,6 +198,11 @@ pub(crate) fn millis(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX / 4)
 }
 
+/// The limit of a slot, as statements take it.
+pub(crate) fn rows_max(outbox: &RelaySettings) -> i64 {
+    i64::try_from(outbox.rows_max).unwrap_or(i64::MAX)
+}
+
 /// A row that a statement returned. Each statement knows the types of its columns.
 #[doc(hidden)]
 #[derive(Debug)]
@@ -243,14 +250,16 @@ impl StoredRow {
     }
 }
 
-/// Runs a statement on a connection.
-pub(crate) async fn fetch<D: SqlDatabase>(
-    connection: &mut LaneConnection<D>,
-    statement: &'static Statement,
-    values: &[SqlValue<'_>],
-) -> Result<Vec<StoredRow>, sqlx::Error> {
-    let text = statement.text_in(&D::DIALECT, connection.schema.as_ref());
-    D::fetch(connection, text, values).await
+/// Waits for a response for at most the database's timeout.
+pub(crate) async fn within<D: SqlDatabase, T>(
+    response: impl Future<Output = Result<T, sqlx::Error>>,
+) -> Result<T, sqlx::Error> {
+    timeout(D::ANSWER_TIMEOUT, response).await.unwrap_or_else(|_| Err(no_response::<D>()))
+}
+
+/// The error for a statement that got no response in time.
+pub(crate) fn no_response<D: SqlDatabase>() -> sqlx::Error {
+    if D::SHARED { unavailable(&format!("{NO_RESPONSE}; {POOLER_HINT}")) } else { unavailable(NO_RESPONSE) }
 }
 
 /// The methods that are equal for all databases, but need a concrete type.

@@ -22,48 +22,23 @@
 
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod any;
-mod batch_queue;
-mod check;
-mod claim_batch;
-mod claims;
-mod cleanup;
-mod commit;
-mod config;
-mod connection;
+mod base;
 mod database;
-mod deferred;
-mod error;
-mod group_commit;
-mod inbox;
-mod lane;
-mod migrate;
-mod outbox;
-mod outbox_admin;
-mod outbox_append;
-mod outbox_drain;
-mod outbox_settle;
-mod probe;
-mod projection;
-mod renewal;
-mod session;
-mod shared_transaction;
-mod shared_writes;
-mod sqlite_file;
-mod statement;
-mod step;
+mod pool;
+mod records;
 mod stores;
 mod transaction;
-mod turns;
-mod url;
 
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub use any::{AnyTx, Database, Migration};
-pub use config::Config;
+pub use base::{
+    config::Config,
+    error::{Error, ErrorKind},
+    url::check_single_host,
+};
 pub use database::SqlDatabase;
-pub use error::{Error, ErrorKind};
 pub use stores::Stores;
 pub use transaction::Tx;
-pub use url::check_single_host;
 
 /// The version of sqlx that a [`Tx`] works with.
 pub use sqlx;

@@ -1,38 +1,38 @@
+//! The public handle, and its implementations of the store traits.
+pub(crate) mod begin;
+mod cleanup;
+mod flush;
+mod idempotency;
+mod inbox;
+pub(crate) mod migrate;
+mod outbox;
+mod outbox_admin;
+mod projection;
+
 use std::{
     fmt,
     sync::{Arc, OnceLock},
 };
 
-use convoke_core::{
-    backend::store::StoreError,
-    health::{Finding, Severity},
-};
+use convoke_core::{Profile, health::Finding};
 use sqlx::Pool;
 use tracing::warn;
 
 use crate::{
-    Config, Error, ErrorKind,
-    batch_queue::BatchQueue,
-    check::{Server, examine},
-    claim_batch::{AskedClaim, CLAIM_WAIT_MAX},
-    cleanup::remove_expired,
-    connection::LaneConnection,
-    database::{Durability, IDLE_MAX, SqlDatabase, SqlValue, StoredRow},
-    error::store_error,
-    group_commit::{ClaimUpdate, OUTCOME_WAIT_MAX},
-    lane::{Access, Lane, queue_deadline},
-    outbox_settle::{PublishedRows, SETTLE_WAIT_MAX},
-    probe::Probe,
-    projection::ProjectionState,
-    session::WatchedHandlers,
-    shared_transaction::SharedTransactions,
-    statement::Statement,
-    turns::{HandlerTurns, NamedTurns},
+    base::{
+        config::Config,
+        error::{Error, ErrorKind},
+    },
+    database::{
+        SqlDatabase,
+        check::{Server, examine},
+    },
+    pool::Lanes,
+    records::{claims::Claims, outbox::OutboxSlots},
+    transaction::Transactions,
 };
-
-/// The claims of one scope that may share a batch on Postgres, or a transaction on SQLite. There, a handler's transaction runs between
-/// two such rounds, so with few, a burst of claims would wait for longer than their lease.
-const CLAIMS_PER_ROUND: u32 = 64;
+use cleanup::remove_expired;
+use projection::ProjectionState;
 
 /// Idempotency, inbox and outbox stores in your service's database. Cloning is cheap and shares the
 /// connections.
@@ -42,71 +42,12 @@ pub struct Stores<D: SqlDatabase> {
 
 pub(crate) struct SqlStoresInner<D: SqlDatabase> {
     pub(crate) pool: Pool<D>,
-    pub(crate) config: Config,
-    /// Set once the database has passed its checks.
     pub(crate) server: Arc<OnceLock<Server>>,
-    pub(crate) lanes: Lanes<D>,
-    pub(crate) claim_turns: NamedTurns,
-    pub(crate) handler_turns: HandlerTurns,
-    pub(crate) batched_claim_turns: NamedTurns,
-    pub(crate) claim_queue: BatchQueue<AskedClaim>,
-    pub(crate) outcome_queue: BatchQueue<ClaimUpdate>,
-    pub(crate) lease_queue: BatchQueue<ClaimUpdate>,
-    pub(crate) settle_queue: BatchQueue<PublishedRows>,
-    pub(crate) shared_transactions: SharedTransactions<D>,
-    pub(crate) watched_handlers: WatchedHandlers,
-    pub(crate) probe: Probe,
-    pub(crate) projections: ProjectionState,
-}
-
-/// The connections of the stores, by kind of work. On Postgres, no kind can use up the connections of another.
-pub(crate) struct Lanes<D: SqlDatabase> {
-    /// The transactions of handlers.
-    pub(crate) handlers: Lane<D>,
-    /// The batches of projections. A handler that holds a connection may wait for one of them in a fresh query.
-    pub(crate) batches: Lane<D>,
-    /// Statements that change nothing.
-    reads: Lane<D>,
-    /// Claims, and the statements of the relay.
-    pub(crate) statements: Lane<D>,
-    /// The transactions of the stores.
-    pub(crate) transactions: Lane<D>,
-    /// Outcomes that are stored without messages.
-    pub(crate) outcomes: Lane<D>,
-    /// Renewals and releases of leases.
-    pub(crate) renewals: Lane<D>,
-    /// The health probe.
-    pub(crate) health: Lane<D>,
-}
-
-impl<D: SqlDatabase> Lanes<D> {
-    fn new(pool: &Pool<D>, config: &Config, server: &Arc<OnceLock<Server>>) -> Self {
-        let own = |connections| Lane::beside(pool, connections, server);
-        let Some(shares) = D::shares(config) else {
-            let writer = own(1);
-            return Self {
-                handlers: writer.clone(),
-                batches: writer.clone(),
-                reads: Lane::on(pool, server),
-                statements: writer.clone(),
-                transactions: writer.clone(),
-                outcomes: writer.clone(),
-                renewals: writer.clone(),
-                health: writer,
-            };
-        };
-        let (statements, transactions) = (own(shares.statements), own(shares.transactions));
-        Self {
-            handlers: Lane::on(pool, server),
-            reads: statements.clone(),
-            statements,
-            batches: own(shares.batches),
-            outcomes: if shares.outcomes == 0 { transactions.clone() } else { own(shares.outcomes) },
-            transactions,
-            renewals: own(shares.renewals),
-            health: own(shares.health),
-        }
-    }
+    lanes: Arc<Lanes<D>>,
+    claims: Arc<Claims<D>>,
+    slots: Arc<OutboxSlots<D>>,
+    transactions: Arc<Transactions<D>>,
+    projections: ProjectionState,
 }
 
 impl<D: SqlDatabase> Stores<D> {
@@ -142,94 +83,49 @@ impl<D: SqlDatabase> Stores<D> {
 
     /// Creates the stores without any I/O. They check the database before their first statement.
     pub(crate) fn unchecked(pool: &Pool<D>, config: Config) -> Self {
-        let server = Arc::default();
-        let lanes = Lanes::new(pool, &config, &server);
-        let inner = SqlStoresInner {
-            claim_turns: NamedTurns::new(if D::ONE_WRITER {
-                CLAIMS_PER_ROUND
-            } else {
-                lanes.statements.size()
-            }),
-            handler_turns: HandlerTurns::new(lanes.handlers.size()),
-            batched_claim_turns: NamedTurns::new(CLAIMS_PER_ROUND),
-            claim_queue: BatchQueue::start(&lanes.statements, CLAIM_WAIT_MAX),
-            outcome_queue: BatchQueue::start(&lanes.outcomes, OUTCOME_WAIT_MAX),
-            lease_queue: BatchQueue::start(&lanes.renewals, D::ANSWER_TIMEOUT),
-            settle_queue: BatchQueue::start(&lanes.statements, SETTLE_WAIT_MAX),
-            shared_transactions: SharedTransactions::new(config.share_commits),
-            watched_handlers: WatchedHandlers::default(),
-            probe: Probe::new(),
-            projections: ProjectionState::default(),
-            pool: pool.clone(),
-            config,
-            server,
-            lanes,
-        };
+        let lanes = Arc::new(Lanes::new(pool, config));
+        let (claims, slots) = (Arc::new(Claims::new(&lanes)), Arc::new(OutboxSlots::new(&lanes)));
+        let transactions = Arc::new(Transactions::new(&lanes, &claims, &slots));
+        let (pool, server, projections) = (pool.clone(), Arc::clone(&lanes.server), Default::default());
+        let inner = SqlStoresInner { pool, server, lanes, claims, slots, transactions, projections };
         Self { inner: Arc::new(inner) }
     }
 
     /// Checks the database, unless it has already passed.
     pub(crate) async fn vet(&self) -> Result<(), Error> {
-        let SqlStoresInner { pool, config, server, .. } = &*self.inner;
-        if server.get().is_some() {
-            return Ok(());
+        self.inner.lanes.vet().await
+    }
+
+    /// Checks that a database meets the requirements of a node with the default [`Config`], without changing anything. The
+    /// result also includes the checks that passed.
+    ///
+    /// # Errors
+    /// Returns an error if the database cannot be queried.
+    pub async fn check(pool: &Pool<D>) -> Result<Vec<Finding>, Error> {
+        Self::check_with(pool, &Config::default()).await
+    }
+
+    /// Like [`check`](Self::check), for a node with this configuration.
+    ///
+    /// # Errors
+    /// Returns an error if the database cannot be queried.
+    pub async fn check_with(pool: &Pool<D>, config: &Config) -> Result<Vec<Finding>, Error> {
+        Ok(examine(pool, config).await?.findings)
+    }
+
+    /// Returns the errors that a profile adds to those of the stores' own configuration.
+    async fn findings_for(&self, profile: Profile) -> Vec<Finding> {
+        let Lanes { pool, config, .. } = &*self.inner.lanes;
+        if profile <= config.profile {
+            return Vec::new();
         }
-        let examined = examine(pool, config).await?;
-        if let Some(refusal) = Finding::refusal(&examined.findings) {
-            return Err(Error::unprepared(refusal));
+        match Self::check_with(pool, &config.clone().profile(profile)).await {
+            // Unnamed errors do not depend on the profile, and the health check reports them.
+            Ok(findings) => findings.into_iter().filter(|one| one.is_error() && one.name.is_some()).collect(),
+            Err(error) => {
+                vec![Finding::warning(D::LABEL, format!("the profile {profile} was not checked: {error}"))]
+            }
         }
-        for warning in examined.findings.iter().filter(|finding| finding.severity == Severity::Warning) {
-            warn!("{warning}");
-        }
-        server.get_or_init(|| examined.server);
-        Ok(())
-    }
-
-    /// Returns `true` if handlers' transactions run under `REPEATABLE READ` or `SERIALIZABLE` by default.
-    pub(crate) fn has_snapshots(&self) -> bool {
-        self.inner.server.get().is_some_and(|server| server.has_snapshots)
-    }
-
-    /// Runs a statement that changes nothing.
-    pub(crate) async fn read(
-        &self,
-        statement: &'static Statement,
-        values: &[SqlValue<'_>],
-    ) -> Result<Vec<StoredRow>, sqlx::Error> {
-        self.checked().await?;
-        self.inner.lanes.reads.run(Access::Read, None, statement, values).await
-    }
-
-    /// Runs one statement about claims and leases, which does not wait for the disk.
-    pub(crate) async fn write(
-        &self,
-        statement: &'static Statement,
-        values: &[SqlValue<'_>],
-    ) -> Result<Vec<StoredRow>, StoreError> {
-        self.write_in(&self.inner.lanes.statements, Durability::Async, statement, values).await
-    }
-
-    /// Runs one statement in a transaction of its own.
-    pub(crate) async fn write_in(
-        &self,
-        lane: &Lane<D>,
-        durability: Durability,
-        statement: &'static Statement,
-        values: &[SqlValue<'_>],
-    ) -> Result<Vec<StoredRow>, StoreError> {
-        self.checked().await.map_err(store_error)?;
-        lane.run(Access::Write(durability), None, statement, values).await.map_err(store_error)
-    }
-
-    /// Begins a transaction of the stores.
-    pub(crate) async fn begin_writing(
-        &self,
-        durability: Durability,
-    ) -> Result<LaneConnection<D>, sqlx::Error> {
-        self.checked().await?;
-        let mut connection = self.inner.lanes.transactions.acquire(queue_deadline::<D>()).await?;
-        connection.begin(D::begin(durability, IDLE_MAX)).await?;
-        Ok(connection)
     }
 }
 

@@ -1,4 +1,7 @@
 //! A handler's own transaction, which commits with its outcome and its events.
+mod commit;
+mod session;
+
 use std::{
     any::Any,
     fmt,
@@ -12,22 +15,18 @@ use std::{
 
 use convoke_core::{
     __private::OpenTransaction,
-    BoxFuture, Context, Extract, Fault,
-    backend::{
-        outbox::Writes,
-        store::{StoreError, StoreErrorKind},
-        sync::Mutex,
-    },
-    wiring::{Need, Wiring},
+    BoxFuture, Context,
+    backend::{outbox::Writes, store::StoreError, sync::Mutex},
 };
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
-    Stores,
-    connection::LaneConnection,
+    base::error::{code_of, describe, ends_connection, is_outage, is_stale_statement, store_error},
     database::SqlDatabase,
-    error::{code_of, describe, ends_connection, is_outage, is_stale_statement, store_error},
+    pool::{Lanes, connection::LaneConnection, shared_transaction::SharedTransactions, turns::HandlerTurns},
+    records::{claims::Claims, outbox::OutboxSlots},
 };
+use session::WatchedHandlers;
 
 /// How long a handler's transaction may stay open after the handler's deadline.
 const COMMIT_MARGIN: Duration = Duration::from_secs(5);
@@ -65,6 +64,16 @@ pub struct Tx<D: SqlDatabase> {
     handed_over: Arc<HandlerTransaction<D>>,
 }
 
+/// Begins and commits the transactions of one node's handlers.
+pub(crate) struct Transactions<D: SqlDatabase> {
+    lanes: Arc<Lanes<D>>,
+    claims: Arc<Claims<D>>,
+    slots: Arc<OutboxSlots<D>>,
+    pub(crate) handler_turns: HandlerTurns,
+    pub(crate) shared: SharedTransactions<D>,
+    watched_handlers: WatchedHandlers,
+}
+
 /// Carries a transaction from the handler to the commit.
 pub(crate) struct HandlerTransaction<D: SqlDatabase> {
     stage: Mutex<TransactionStage<D>>,
@@ -72,9 +81,10 @@ pub(crate) struct HandlerTransaction<D: SqlDatabase> {
     is_used: AtomicBool,
     /// The server's ID of the connection, if it was identified.
     session: Option<i64>,
-    stores: Stores<D>,
+    /// Identifies the stores that the transaction belongs to.
+    owner: Arc<Transactions<D>>,
     /// True if another node can take the handler's message over.
-    pub(crate) is_claimed: bool,
+    is_claimed: bool,
     /// True if it belongs to the batch of a projection, which lends it to one handler after the other.
     is_lent: bool,
 }
@@ -92,7 +102,10 @@ pub(crate) enum TransactionStage<D: SqlDatabase> {
 
 impl<D: SqlDatabase> HandlerTransaction<D> {
     /// Finds the handler's transaction among its writes.
-    pub(crate) fn find<'a>(writes: &'a [Writes], stores: &Stores<D>) -> Result<Option<&'a Self>, StoreError> {
+    pub(crate) fn find<'a>(
+        writes: &'a [Writes],
+        owner: &Transactions<D>,
+    ) -> Result<Option<&'a Self>, StoreError> {
         let mut found = None;
         for one in writes {
             let Some(transaction) = one.get::<Arc<Self>>() else {
@@ -101,7 +114,7 @@ impl<D: SqlDatabase> HandlerTransaction<D> {
                     D::LABEL
                 )));
             };
-            if !Arc::ptr_eq(&transaction.stores.inner, &stores.inner) {
+            if !std::ptr::eq(&*transaction.owner, owner) {
                 return Err(StoreError::refused(
                     "this `convoke_sql::Tx` belongs to different stores than the node's: pass the same ones to \
                      `.stores(..)` and `.state(..)`",
@@ -118,12 +131,12 @@ impl<D: SqlDatabase> HandlerTransaction<D> {
     }
 
     /// Wraps the transaction of a projection's batch.
-    pub(crate) fn lending(stores: &Stores<D>, transaction: LaneConnection<D>) -> Arc<Self> {
-        let (stage, stores) = (Mutex::new(TransactionStage::Ready(transaction)), stores.clone());
+    pub(crate) fn lending(owner: &Arc<Transactions<D>>, transaction: LaneConnection<D>) -> Arc<Self> {
+        let (stage, owner) = (Mutex::new(TransactionStage::Ready(transaction)), Arc::clone(owner));
         Arc::new(Self {
             stage,
             is_used: false.into(),
-            stores,
+            owner,
             is_claimed: false,
             is_lent: true,
             session: None,
@@ -131,9 +144,9 @@ impl<D: SqlDatabase> HandlerTransaction<D> {
     }
 
     /// Borrows the transaction that a batch lends, until the `Tx` is dropped.
-    fn borrow(lent: &Arc<dyn Any + Send + Sync>, stores: &Stores<D>) -> Result<Tx<D>, StoreError> {
+    fn borrow(lent: &Arc<dyn Any + Send + Sync>, owner: &Arc<Transactions<D>>) -> Result<Tx<D>, StoreError> {
         let batch = Arc::clone(lent).downcast::<Self>().ok();
-        let batch = batch.filter(|batch| Arc::ptr_eq(&batch.stores.inner, &stores.inner)).ok_or_else(|| {
+        let batch = batch.filter(|batch| Arc::ptr_eq(&batch.owner, owner)).ok_or_else(|| {
             StoreError::refused(
                 "a projection can only write to the node's own stores: pass the same ones to `.stores(..)` and `.state(..)`",
             )
@@ -178,7 +191,7 @@ impl<D: SqlDatabase> OpenTransaction for HandlerTransaction<D> {
     }
 
     fn last_statement<'a>(&'a self, cx: &'a Context) -> BoxFuture<'a, Result<Option<i64>, StoreError>> {
-        Box::pin(self.stores.last_statement(self.session, cx))
+        Box::pin(self.owner.last_statement(self.session, cx))
     }
 
     /// The idle connections have the same statements, so they are closed too. A pooler keeps prepared statements in its own
@@ -192,33 +205,20 @@ impl<D: SqlDatabase> OpenTransaction for HandlerTransaction<D> {
     }
 }
 
-impl<D: SqlDatabase> Extract for Tx<D> {
-    type Prepared = Stores<D>;
-
-    fn prepare(wiring: &mut Wiring<'_>, need: Need) -> Option<Stores<D>> {
-        wiring.get(need)
+impl<D: SqlDatabase> Transactions<D> {
+    pub(crate) fn new(lanes: &Arc<Lanes<D>>, claims: &Arc<Claims<D>>, slots: &Arc<OutboxSlots<D>>) -> Self {
+        Self {
+            lanes: Arc::clone(lanes),
+            claims: Arc::clone(claims),
+            slots: Arc::clone(slots),
+            handler_turns: HandlerTurns::new(lanes.handlers.size()),
+            shared: SharedTransactions::new(lanes.config.share_commits),
+            watched_handlers: WatchedHandlers::default(),
+        }
     }
 
-    async fn extract(stores: &Stores<D>, cx: &Context) -> Result<Self, Fault> {
-        stores.begin(cx).await.map_err(argument_fault)
-    }
-}
-
-/// The fault of a handler whose transaction argument could not begin.
-pub(crate) fn argument_fault(error: StoreError) -> Fault {
-    if error.kind() == StoreErrorKind::Unavailable { Fault::unstarted(error) } else { Fault::new(error) }
-}
-
-impl<D: SqlDatabase> Stores<D> {
-    /// Starts a transaction that commits with the running handler's outcome. Use it in code that the handler
-    /// calls.
-    ///
-    /// Each attempt can start one transaction, and must drop it before the handler returns.
-    ///
-    /// # Errors
-    /// Returns `Unavailable` if the database is unreachable or read-only, or if no connection becomes free in time. Pass that
-    /// error on with `?`: it does not use up an attempt. Returns `Refused` if the handler is a `view`, which cannot write.
-    pub async fn begin(&self, cx: &Context) -> Result<Tx<D>, StoreError> {
+    /// Begins the running handler's transaction, or borrows that of its projection's batch.
+    pub(crate) async fn begin(self: &Arc<Self>, cx: &Context) -> Result<Tx<D>, StoreError> {
         if let Some(lent) = cx.lent_transaction() {
             cx.recognize_outages(is_outage);
             let tx = HandlerTransaction::borrow(lent, self)?;
@@ -226,12 +226,12 @@ impl<D: SqlDatabase> Stores<D> {
             return Ok(tx);
         }
         let (mut transaction, session) = self.begin_for(cx).await?;
-        transaction.stopwatch = self.inner.shared_transactions.stopwatch(cx);
+        transaction.stopwatch = self.shared.stopwatch(cx);
         let handed_over = Arc::new(HandlerTransaction {
             stage: Mutex::new(TransactionStage::InUse),
             is_used: false.into(),
             session,
-            stores: self.clone(),
+            owner: Arc::clone(self),
             is_claimed: cx.fence().is_some(),
             is_lent: false,
         });
@@ -245,12 +245,11 @@ impl<D: SqlDatabase> Stores<D> {
     /// Waits for a connection and begins the transaction. The wait does not count against the handler's timeout.
     async fn begin_for(&self, cx: &Context) -> Result<(LaneConnection<D>, Option<i64>), StoreError> {
         // The wait ends before the deadline, so that the error names its cause.
-        let (mut since, lane) = (Instant::now(), &self.inner.lanes.handlers);
+        let (mut since, lanes, shared) = (Instant::now(), &self.lanes, &self.shared);
         let by = since + cx.remaining() / 10 * 9;
-        self.checked().await.map_err(store_error)?;
-        let shared = &self.inner.shared_transactions;
+        lanes.checked().await?;
         let waiting = shared.line_up(cx);
-        let turns = lane.wait(by, self.inner.handler_turns.take(cx)).await.map_err(store_error)?;
+        let turns = lanes.handlers.wait(by, self.handler_turns.take(cx)).await.map_err(store_error)?;
         let may_share = waiting.map(drop).is_some();
         if may_share && shared.has_parked() {
             end_wait(cx, &mut since, by).await?;
@@ -262,16 +261,16 @@ impl<D: SqlDatabase> Stores<D> {
         shared.end_parked();
         let mut is_retry = false;
         loop {
-            let mut connection = lane.acquire(by).await.map_err(store_error)?;
+            let mut connection = lanes.handlers.acquire(by).await.map_err(store_error)?;
             end_wait(cx, &mut since, by).await?;
             let open_max = cx.remaining() + COMMIT_MARGIN;
-            if let Some((key, fence)) = cx.claim_key().zip(cx.fence()).filter(|_| self.has_snapshots()) {
-                self.extend_lease(key, fence, open_max).await?;
+            if let Some((key, fence)) = cx.claim_key().zip(cx.fence()).filter(|_| lanes.has_snapshots()) {
+                self.claims.extend_lease(key, fence, open_max).await?;
             }
             let problem = match connection.begin(D::begin_for_handler(open_max)).await {
                 Ok(()) => {
                     (connection.handler_turns, connection.is_for_handler) = (turns, true);
-                    connection.schema = self.inner.server.get().and_then(|server| server.schema.clone());
+                    connection.schema = lanes.server.get().and_then(|server| server.schema.clone());
                     if may_share {
                         shared.open(&mut connection).await.map_err(store_error)?;
                     }

@@ -7,7 +7,11 @@ use tokio::time::timeout;
 
 use self::AnyStores as AnyKind;
 use super::{Migration, migration, pool, rows};
-use crate::{Config, Error, SqlDatabase, Stores, error::no_response};
+use crate::{
+    base::{config::Config, error::Error},
+    database::{ConnectOptions, SqlDatabase, no_response},
+    stores::Stores,
+};
 
 /// The longest time that creating Convoke's tables may take.
 const TABLES_TIMEOUT: Duration = Duration::from_secs(15);
@@ -95,7 +99,7 @@ impl Database {
     #[doc(hidden)]
     #[must_use]
     pub fn add_placeholders_to(mut app: App) -> App {
-        fn unconnected<D: SqlDatabase>(options: crate::database::ConnectOptions<D>) -> Stores<D> {
+        fn unconnected<D: SqlDatabase>(options: ConnectOptions<D>) -> Stores<D> {
             Stores::unchecked(&Pool::connect_lazy_with(options), Config::default())
         }
         let all = [

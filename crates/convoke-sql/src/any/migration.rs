@@ -15,10 +15,9 @@ use tokio::time::timeout;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    Error, Stores,
-    database::SqlDatabase,
-    error::{code_of, no_response},
-    migrate::lock_wait::until_unlocked,
+    base::error::{Error, code_of},
+    database::{SqlDatabase, no_response},
+    stores::{Stores, migrate::lock_wait::until_unlocked},
 };
 use list::MigrationList;
 use run::MigrationRun;

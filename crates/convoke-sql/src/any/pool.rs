@@ -3,7 +3,10 @@ use std::time::Duration;
 
 use sqlx::{Pool, pool::PoolOptions};
 
-use crate::{Error, SqlDatabase, database::ConnectOptions};
+use crate::{
+    base::error::Error,
+    database::{ConnectOptions, SqlDatabase},
+};
 
 /// The longest time that a query waits for a connection. It is shorter than a caller's attempt, so that the caller learns why.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_millis(2500);
@@ -17,7 +20,7 @@ fn lazy<D: SqlDatabase>(options: ConnectOptions<D>, size: u32) -> Pool<D> {
 
 #[cfg(feature = "postgres")]
 pub(super) fn postgres(url: &str, size: u32) -> Result<Pool<sqlx::Postgres>, Error> {
-    crate::check_single_host(url)?;
+    crate::base::url::check_single_host(url)?;
     let options = url.parse().map_err(|_| {
         Error::refused(
             "the database URL is malformed: write postgres://user:password@host:5432/name, and percent-encode \

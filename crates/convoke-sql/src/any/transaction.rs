@@ -9,7 +9,10 @@ use sqlx::{Any, Execute, FromRow, any::AnyRow};
 use sqlx_core::any::AnyConnectionBackend;
 
 use super::{Database, database::AnyStores, rows};
-use crate::{Stores, Tx};
+use crate::{
+    stores::{Stores, begin::argument_fault},
+    transaction::Tx,
+};
 
 /// A [`Tx`] for handlers that run on both Postgres and SQLite. The app needs a [`Database`].
 ///
@@ -118,7 +121,7 @@ impl Extract for AnyTx {
     }
 
     async fn extract(database: &Database, cx: &Context) -> Result<Self, Fault> {
-        database.begin(cx).await.map_err(crate::transaction::argument_fault)
+        database.begin(cx).await.map_err(argument_fault)
     }
 }
 

@@ -5,8 +5,6 @@ use convoke_core::{
     backend::{format::NewerFormat, store::StoreError},
 };
 
-use crate::database::SqlDatabase;
-
 /// An error from preparing or reaching the database.
 ///
 /// The message is one sentence for the operator. It never contains credentials.
@@ -100,7 +98,7 @@ pub(crate) const LOCK_TIMEOUT: &str = "55P03";
 /// The problem of a call that timed out.
 pub(crate) const NO_RESPONSE: &str = "the database is not responding";
 /// A pooler without a free server connection accepts clients, and leaves their statements waiting.
-const POOLER_HINT: &str =
+pub(crate) const POOLER_HINT: &str =
     "if it is behind a pooler, the pool size may be too small (`default_pool_size` in PgBouncer)";
 /// What SQLite says when another process writes, and when its disk is full or fails, as primary codes.
 const PASSING_IN_SQLITE: [i32; 4] = [5, 6, 10, 13];
@@ -189,11 +187,6 @@ pub(crate) fn unavailable(problem: &str) -> sqlx::Error {
 /// Like [`unavailable`], for tables that a newer release has changed.
 pub(crate) fn outdated(newer: NewerFormat) -> sqlx::Error {
     sqlx::Error::Io(io::Error::new(io::ErrorKind::TimedOut, newer))
-}
-
-/// The error for a statement that got no response in time.
-pub(crate) fn no_response<D: SqlDatabase>() -> sqlx::Error {
-    if D::SHARED { unavailable(&format!("{NO_RESPONSE}; {POOLER_HINT}")) } else { unavailable(NO_RESPONSE) }
 }
 
 /// The text of an error, without the prefix that sqlx puts before those of [`unavailable`].

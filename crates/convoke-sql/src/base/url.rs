@@ -1,7 +1,5 @@
 //! Rejects Postgres URLs that list several hosts. libpq accepts them, but sqlx does not.
-use sqlx::Pool;
-
-use crate::{Error, database::SqlDatabase};
+use super::error::Error;
 
 /// Checks that a Postgres URL does not list several hosts.
 ///
@@ -15,12 +13,7 @@ pub fn check_single_host(url: &str) -> Result<(), Error> {
     check_host(authority.rsplit('@').next().unwrap_or_default())
 }
 
-/// sqlx takes a list without ports for one host name, whose failed lookup would look like an outage.
-pub(crate) fn check_pool<D: SqlDatabase>(pool: &Pool<D>) -> Result<(), Error> {
-    D::host(&pool.connect_options()).map_or(Ok(()), check_host)
-}
-
-fn check_host(host: &str) -> Result<(), Error> {
+pub(crate) fn check_host(host: &str) -> Result<(), Error> {
     // The path of a Unix socket, plain or percent-encoded, may contain commas.
     if host.contains(',') && !host.starts_with(['/', '%']) {
         return Err(Error::refused(

@@ -1,18 +1,15 @@
-//! Whether a database is one that nodes can work with.
+//! Checks that a database meets the requirements of a node.
 use std::{sync::Arc, time::Duration};
 
 use convoke_core::{
-    Profile,
     backend::format::{NewerFormat, RecordFormat},
     health::Finding,
 };
 use sqlx::{Pool, SqlSafeStr as _};
 use tokio::time::timeout;
 
-use crate::{
-    Config, Error, Stores, database::SqlDatabase, error::no_response, sqlite_file::SqliteFile,
-    stores::SqlStoresInner, url::check_pool,
-};
+use super::{SqlDatabase, no_response, sqlite_file::SqliteFile};
+use crate::base::{config::Config, error::Error, url::check_host};
 
 /// The version of the tables that this library reads and writes. A release raises it when it stops using something that a later
 /// step may remove or change.
@@ -48,38 +45,9 @@ pub(crate) struct Server {
     pub(crate) file: Option<SqliteFile>,
 }
 
-impl<D: SqlDatabase> Stores<D> {
-    /// Checks that a database meets the requirements of a node with the default [`Config`], without changing anything. The
-    /// result also includes the checks that passed.
-    ///
-    /// # Errors
-    /// Returns an error if the database cannot be queried.
-    pub async fn check(pool: &Pool<D>) -> Result<Vec<Finding>, Error> {
-        Self::check_with(pool, &Config::default()).await
-    }
-
-    /// Like [`check`](Self::check), for a node with this configuration.
-    ///
-    /// # Errors
-    /// Returns an error if the database cannot be queried.
-    pub async fn check_with(pool: &Pool<D>, config: &Config) -> Result<Vec<Finding>, Error> {
-        Ok(examine(pool, config).await?.findings)
-    }
-
-    /// Returns the errors that a profile adds to those of the stores' own configuration.
-    pub(crate) async fn findings_for(&self, profile: Profile) -> Vec<Finding> {
-        let SqlStoresInner { pool, config, .. } = &*self.inner;
-        if profile <= config.profile {
-            return Vec::new();
-        }
-        match Self::check_with(pool, &config.clone().profile(profile)).await {
-            // Unnamed errors do not depend on the profile, and the health check reports them.
-            Ok(findings) => findings.into_iter().filter(|one| one.is_error() && one.name.is_some()).collect(),
-            Err(error) => {
-                vec![Finding::warning(D::LABEL, format!("the profile {profile} was not checked: {error}"))]
-            }
-        }
-    }
+/// sqlx takes a list without ports for one host name, whose failed lookup would look like an outage.
+pub(crate) fn check_pool<D: SqlDatabase>(pool: &Pool<D>) -> Result<(), Error> {
+    D::host(&pool.connect_options()).map_or(Ok(()), check_host)
 }
 
 pub(crate) async fn examine<D: SqlDatabase>(pool: &Pool<D>, config: &Config) -> Result<Examined, Error> {

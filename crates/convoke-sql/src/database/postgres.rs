@@ -7,10 +7,8 @@ use sqlx::{
     postgres::{PgConnectOptions, PgPoolOptions},
     raw_sql,
 };
-use tokio::time::timeout;
 
 use super::*;
-use crate::outbox_append::{RESERVE_AND_INSERT_ALL, rows_max};
 
 /// The longest time that a statement waits for a lock on Convoke's tables.
 ///
@@ -163,14 +161,11 @@ impl SqlDatabase for Postgres {
     }
 
     fn append_rows<'a>(
-        connection: &'a mut LaneConnection<Self>,
+        connection: &'a mut PgConnection,
+        sql: &'static str,
         outbox: &'a RelaySettings,
         slots: &'a RowsBySlot,
     ) -> BoxFuture<'a, Result<Vec<StoredRow>, sqlx::Error>> {
-        // Most commits have one row, and its statement needs no arrays.
-        if slots.values().map(Vec::len).sum::<usize>() == 1 {
-            return Box::pin(append_slot_by_slot::<Self>(connection, outbox, slots));
-        }
         let (mut numbers, mut followers, mut ids, mut messages) =
             (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for (&slot, rows) in slots {
@@ -181,19 +176,16 @@ impl SqlDatabase for Postgres {
                 messages.push(&row.bytes[..]);
             }
         }
-        let query =
-            sqlx::query::<Self>(RESERVE_AND_INSERT_ALL.text_in(&Self::DIALECT, connection.schema.as_ref()))
-                .bind(&outbox.scope)
-                .bind(numbers)
-                .bind(followers)
-                .bind(&outbox.relay.as_bytes()[..])
-                .bind(millis(outbox.lease))
-                .bind(rows_max(outbox))
-                .bind(ids)
-                .bind(messages);
-        Box::pin(
-            async move { query.fetch_all(&mut **connection).await?.iter().map(stored_row::<Self>).collect() },
-        )
+        let query = sqlx::query::<Self>(sql)
+            .bind(&outbox.scope)
+            .bind(numbers)
+            .bind(followers)
+            .bind(&outbox.relay.as_bytes()[..])
+            .bind(millis(outbox.lease))
+            .bind(rows_max(outbox))
+            .bind(ids)
+            .bind(messages);
+        Box::pin(async move { query.fetch_all(connection).await?.iter().map(stored_row::<Self>).collect() })
     }
 
     fetching!();

@@ -6,7 +6,7 @@ use sqlx::{
 };
 
 use super::*;
-use crate::{
+use crate::database::{
     check::{Server, examine_tables},
     sqlite_file::SqliteFile,
 };

@@ -12,12 +12,14 @@ use tokio::{
 };
 use tracing::debug;
 
-use crate::{
-    connection::{LaneConnection, within},
-    database::{Durability, SqlColumn, SqlDatabase, StoredRow},
+use super::{
+    connection::LaneConnection,
     lane::{Access, Lane, queue_deadline},
-    statement::Statement,
     turns::Turn,
+};
+use crate::{
+    base::statement::Statement,
+    database::{Durability, SqlColumn, SqlDatabase, StoredRow, within},
 };
 
 /// The most calls in a batch, and in the queue before it.
@@ -55,17 +57,21 @@ impl<T: Batched> BatchQueue<T> {
     /// Starts a queue whose callers wait for at most `wait_max`, because the connection of their batch may be dead.
     pub(crate) fn start<D: SqlDatabase>(lane: &Lane<D>, wait_max: Duration) -> Self {
         let ((queue, queued), running) = (mpsc::channel(BATCH_MAX), Arc::new(Semaphore::new(1)));
-        // With one writer, the lane groups all statements itself, and this queue stays closed.
-        if !D::ONE_WRITER {
+        // A lane that groups all statements itself leaves this queue closed.
+        if !lane.shares_writes() {
             tokio::spawn(run_batches(lane.clone(), queued, Arc::clone(&running)));
         }
         Self { queue, running, wait_max }
     }
 
     /// Returns a turn if no other call is running. The caller then runs its own statement, which is faster than a batch of one.
-    /// Later calls form a batch until the turn is dropped.
-    pub(crate) fn lone_turn(&self) -> Turn {
-        Arc::clone(&self.running).try_acquire_owned().ok()
+    /// Later calls form a batch until the turn is dropped. If the queue is closed, every caller runs its own statement.
+    pub(crate) fn lone_turn(&self) -> Option<Turn> {
+        if self.queue.is_closed() {
+            Some(None)
+        } else {
+            Arc::clone(&self.running).try_acquire_owned().ok().map(Some)
+        }
     }
 
     /// Returns the rows of this call when its batch has committed. If there are none, the call may or may not have taken effect.
@@ -147,7 +153,7 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::group_commit::{ClaimChange, ClaimUpdate, OUTCOME_WAIT_MAX};
+    use crate::records::claim_updates::{ClaimChange, ClaimUpdate, OUTCOME_WAIT_MAX};
 
     #[tokio::test(start_paused = true)]
     async fn outcomes_give_up_on_a_batch_that_hangs_also_when_the_queue_is_full() {

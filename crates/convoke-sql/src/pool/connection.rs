@@ -1,27 +1,29 @@
 //! A connection that a call has borrowed from a lane.
 use std::{
-    fmt,
     ops::{Deref, DerefMut},
     sync::Arc,
 };
 
 use sqlx::{SqlStr, pool::PoolConnection};
 use sqlx_core::transaction::TransactionManager;
-use tokio::time::timeout;
 
-use crate::{
-    database::{IDLE_MAX, SqlDatabase},
-    error::{ErrorCause, cause, describe, ends_connection, no_response},
+use super::{
     lane::{Access, Lane},
     shared_transaction::{Group, Stopwatch},
     turns::Turn,
+};
+use crate::{
+    base::{
+        error::{ErrorCause, cause, describe, ends_connection},
+        statement::Statement,
+    },
+    database::{IDLE_MAX, SqlDatabase, SqlValue, StoredRow, within},
 };
 
 /// A borrowed connection. Dropping it rolls back its transaction and returns it to the lane.
 ///
 /// Unlike sqlx's `Transaction`, it can still close the connection after an error.
-#[doc(hidden)]
-pub struct LaneConnection<D: SqlDatabase> {
+pub(crate) struct LaneConnection<D: SqlDatabase> {
     /// `None` only during the drop.
     connection: Option<PoolConnection<D>>,
     lane: Lane<D>,
@@ -71,6 +73,16 @@ impl<D: SqlDatabase> LaneConnection<D> {
             Some(durability) => self.begin(D::begin(durability, IDLE_MAX)).await,
             None => Ok(()),
         }
+    }
+
+    /// Runs a statement, and returns its rows.
+    pub(crate) async fn fetch(
+        &mut self,
+        statement: &'static Statement,
+        values: &[SqlValue<'_>],
+    ) -> Result<Vec<StoredRow>, sqlx::Error> {
+        let text = statement.text_in(&D::DIALECT, self.schema.as_ref());
+        D::fetch(self, text, values).await
     }
 
     /// Commits the transaction, if there is one.
@@ -123,13 +135,6 @@ impl<D: SqlDatabase> LaneConnection<D> {
     }
 }
 
-/// Waits for a response for at most the database's timeout.
-pub(crate) async fn within<D: SqlDatabase, T>(
-    response: impl Future<Output = Result<T, sqlx::Error>>,
-) -> Result<T, sqlx::Error> {
-    timeout(D::ANSWER_TIMEOUT, response).await.unwrap_or_else(|_| Err(no_response::<D>()))
-}
-
 impl<D: SqlDatabase> Deref for LaneConnection<D> {
     type Target = D::Connection;
 
@@ -157,11 +162,5 @@ impl<D: SqlDatabase> Drop for LaneConnection<D> {
             D::TransactionManager::start_rollback(&mut connection);
         }
         tokio::spawn(self.lane.clone().release(connection, self.turn.take(), self.broken.take()));
-    }
-}
-
-impl<D: SqlDatabase> fmt::Debug for LaneConnection<D> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("LaneConnection")
     }
 }

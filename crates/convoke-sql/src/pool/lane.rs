@@ -4,7 +4,6 @@
 //! - A caller that gives up cancels neither a connect nor a statement. The connection keeps its turn until it is idle again.
 //! - A connection that is closed keeps its turn for a jittered backoff, which limits the rate of new connections.
 use std::{
-    fmt,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -13,14 +12,17 @@ use convoke_core::backend::{backoff::Backoff, sync::Mutex};
 use sqlx::{Pool, pool::PoolConnection};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::{
-    check::Server,
-    connection::{LaneConnection, within},
-    database::{ConnectOptions, Durability, SqlDatabase, SqlValue, StoredRow},
-    error::{NO_RESPONSE, unavailable},
+use super::{
+    connection::LaneConnection,
     shared_writes::SharedWrites,
-    statement::Statement,
     turns::{Turn, Turns},
+};
+use crate::{
+    base::{
+        error::{NO_RESPONSE, unavailable},
+        statement::Statement,
+    },
+    database::{ConnectOptions, Durability, SqlDatabase, SqlValue, StoredRow, check::Server, within},
 };
 
 /// The longest time that opening or checking a connection may take.
@@ -120,6 +122,11 @@ impl<D: SqlDatabase> Lane<D> {
         self.0.pool.options().get_max_connections()
     }
 
+    /// Returns `true` if statements that wait for this lane share a transaction. They then need no batch queue.
+    pub(crate) fn shares_writes(&self) -> bool {
+        D::ONE_WRITER
+    }
+
     /// Runs one statement. A caller that has already waited in another queue passes its deadline for a connection.
     pub(crate) async fn run(
         &self,
@@ -130,7 +137,7 @@ impl<D: SqlDatabase> Lane<D> {
     ) -> Result<Vec<StoredRow>, sqlx::Error> {
         let text = access.text_of::<D>(statement);
         let by = by.unwrap_or_else(queue_deadline::<D>);
-        if let (true, Access::Write(durability)) = (D::ONE_WRITER, access)
+        if let (true, Access::Write(durability)) = (self.shares_writes(), access)
             && let Some(rows) = self.write_together(durability, by, text, values).await?
         {
             return Ok(rows);
@@ -259,11 +266,5 @@ impl<D: SqlDatabase> Lane<D> {
 impl<D: SqlDatabase> Clone for Lane<D> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
-    }
-}
-
-impl<D: SqlDatabase> fmt::Debug for Lane<D> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Lane").field("size", &self.size()).finish_non_exhaustive()
     }
 }

@@ -2,23 +2,33 @@
 //!
 //! One probe runs at a time, and its result is shared. Frequent health requests therefore cost at most two writes a second.
 use std::{
-    sync::atomic::{AtomicI64, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+    },
     time::Duration,
 };
 
-use convoke_core::backend::{format::NewerFormat, store::StoreError};
+use convoke_core::{
+    backend::{format::NewerFormat, store::StoreError},
+    health::{Finding, Severity},
+};
 use tokio::{sync::watch, time::Instant};
+use tracing::warn;
 use uuid::Uuid;
 
+use super::{Lanes, lane::Access};
 use crate::{
-    Error, Stores,
-    check::{SCHEMA_VERSION, newer_schema},
-    connection::within,
-    database::{Durability, SqlDatabase, SqlValue},
-    error::{outdated, unavailable},
-    lane::Access,
-    sqlite_file::SqliteFile,
-    statement::Statement,
+    base::{
+        error::{Error, outdated, store_error, unavailable},
+        statement::Statement,
+    },
+    database::{
+        Durability, SqlDatabase, SqlValue,
+        check::{SCHEMA_VERSION, examine, newer_schema},
+        sqlite_file::SqliteFile,
+        within,
+    },
 };
 
 /// The age at which a result is refreshed.
@@ -62,28 +72,43 @@ impl Probe {
     }
 }
 
-impl<D: SqlDatabase> Stores<D> {
+impl<D: SqlDatabase> Lanes<D> {
     /// Returns an error unless the database has passed its checks and has just stored a write.
-    pub(crate) async fn probe(&self) -> Result<(), StoreError> {
+    pub(crate) async fn probe(self: &Arc<Self>) -> Result<(), StoreError> {
         let problem = self.problem().await;
-        self.inner.probe.check_schema()?;
+        self.probe.check_schema()?;
         problem.map_or(Ok(()), |problem| Err(StoreError::unavailable(problem)))
     }
 
     /// Waits until the database has passed its checks. No statement may run before, because a pooler could mix statements up.
-    pub(crate) async fn checked(&self) -> Result<(), sqlx::Error> {
-        if let Some(server) = self.inner.server.get() {
-            server.file.as_ref().map_or(Ok(()), SqliteFile::check)?;
-            return self.inner.probe.check_schema().map_err(outdated);
+    pub(crate) async fn checked(self: &Arc<Self>) -> Result<(), StoreError> {
+        if let Some(server) = self.server.get() {
+            server.file.as_ref().map_or(Ok(()), SqliteFile::check).map_err(store_error)?;
+            return Ok(self.probe.check_schema()?);
         }
-        let problem = Box::pin(within::<D, _>(async { Ok(self.problem().await) })).await?;
-        problem
-            .filter(|_| self.inner.server.get().is_none())
-            .map_or(Ok(()), |problem| Err(unavailable(&problem)))
+        let problem = Box::pin(within::<D, _>(async { Ok(self.problem().await) })).await;
+        let problem = problem.map_err(store_error)?.filter(|_| self.server.get().is_none());
+        problem.map_or(Ok(()), |problem| Err(store_error(unavailable(&problem))))
     }
 
-    async fn problem(&self) -> Option<String> {
-        let probe = &self.inner.probe;
+    /// Checks the database, unless it has already passed.
+    pub(crate) async fn vet(&self) -> Result<(), Error> {
+        if self.server.get().is_some() {
+            return Ok(());
+        }
+        let examined = examine(&self.pool, &self.config).await?;
+        if let Some(refusal) = Finding::refusal(&examined.findings) {
+            return Err(Error::unprepared(refusal));
+        }
+        for warning in examined.findings.iter().filter(|finding| finding.severity == Severity::Warning) {
+            warn!("{warning}");
+        }
+        self.server.get_or_init(|| examined.server);
+        Ok(())
+    }
+
+    async fn problem(self: &Arc<Self>) -> Option<String> {
+        let probe = &self.probe;
         let (mut starts, mut is_valid) = (false, false);
         probe.state.send_if_modified(|state| {
             let age = state.ended.map_or(Duration::MAX, |ended| ended.elapsed());
@@ -92,13 +117,13 @@ impl<D: SqlDatabase> Stores<D> {
             false
         });
         if starts {
-            tokio::spawn(self.clone().run_probe()); // a caller's timeout must not cancel it
+            tokio::spawn(Arc::clone(self).run_probe()); // a caller's timeout must not cancel it
         }
         let mut states = probe.state.subscribe();
         states.wait_for(|state| is_valid || !state.is_running).await.ok()?.problem.clone()
     }
 
-    async fn run_probe(self) {
+    async fn run_probe(self: Arc<Self>) {
         let problem = match self.vet().await {
             Ok(()) => self
                 .write_probe()
@@ -107,20 +132,15 @@ impl<D: SqlDatabase> Stores<D> {
                 .map(|error| Error::of("failed to write to the database", error).to_string()),
             Err(error) => Some(error.to_string()),
         };
-        self.inner.probe.state.send_replace(ProbeState {
-            is_running: false,
-            ended: Some(Instant::now()),
-            problem,
-        });
+        self.probe.state.send_replace(ProbeState { is_running: false, ended: Some(Instant::now()), problem });
     }
 
     /// Reads whether a newer release has changed the tables incompatibly. If so, no further statement runs.
     pub(crate) async fn read_oldest_version(&self) -> Result<(), sqlx::Error> {
-        if self.inner.server.get().is_some()
-            && let Some(row) =
-                self.inner.lanes.health.run(Access::Read, None, &OLDEST_VERSION, &[]).await?.first()
+        if self.server.get().is_some()
+            && let Some(row) = self.health.run(Access::Read, None, &OLDEST_VERSION, &[]).await?.first()
         {
-            self.inner.probe.oldest_version.store(row.number(0), Ordering::Relaxed);
+            self.probe.oldest_version.store(row.number(0), Ordering::Relaxed);
         }
         Ok(())
     }
@@ -128,8 +148,8 @@ impl<D: SqlDatabase> Stores<D> {
     async fn write_probe(&self) -> Result<(), sqlx::Error> {
         self.look_at_file()?;
         self.read_oldest_version().await?;
-        self.inner.probe.check_schema().map_err(outdated)?;
-        let values = [SqlValue::Bytes(self.inner.probe.row.as_bytes()), SqlValue::millis(RETENTION)];
-        self.inner.lanes.health.run(Access::Write(Durability::Synced), None, &WRITE, &values).await.map(drop)
+        self.probe.check_schema().map_err(outdated)?;
+        let values = [SqlValue::Bytes(self.probe.row.as_bytes()), SqlValue::millis(RETENTION)];
+        self.health.run(Access::Write(Durability::Synced), None, &WRITE, &values).await.map(drop)
     }
 }

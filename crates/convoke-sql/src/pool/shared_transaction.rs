@@ -28,10 +28,10 @@ use tokio::{
 };
 use tracing::warn;
 
+use super::connection::LaneConnection;
 use crate::{
-    connection::{LaneConnection, within},
-    database::{SqlDatabase, StoredRow},
-    error::unavailable,
+    base::error::unavailable,
+    database::{SqlDatabase, StoredRow, within},
 };
 
 /// How long a transaction takes more handlers after its first one has finished.

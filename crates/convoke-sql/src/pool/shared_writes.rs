@@ -10,12 +10,8 @@ use tokio::{
 };
 use tracing::debug;
 
-use crate::{
-    connection::{LaneConnection, within},
-    database::{Durability, IDLE_MAX, SqlDatabase, SqlValue, StoredRow},
-    error::no_response,
-    lane::Lane,
-};
+use super::{connection::LaneConnection, lane::Lane};
+use crate::database::{Durability, IDLE_MAX, SqlDatabase, SqlValue, StoredRow, no_response, within};
 
 /// The most statements with the same text that are sent to the writer's thread at once. Waking it costs more than a statement.
 const REPEATS_MAX: usize = 8;

@@ -3,14 +3,14 @@ use std::time::Duration;
 
 use convoke_core::backend::store::{Claim, ClaimKey, StoreError};
 
+use super::{claims::Claims, renewal::kept_after};
 use crate::{
-    Stores,
-    batch_queue::Batched,
+    base::{error::store_error, statement::Statement},
     database::{Durability, SqlColumn, SqlDatabase, SqlValue, StoredRow, millis},
-    error::store_error,
-    lane::{Access, queue_deadline},
-    renewal::kept_after,
-    statement::Statement,
+    pool::{
+        batch_queue::Batched,
+        lane::{Access, queue_deadline},
+    },
 };
 
 /// The longest time that a claim waits for a batch. It is half of the time in which it must get a connection.
@@ -98,26 +98,26 @@ impl Batched for AskedClaim {
     }
 }
 
-impl<D: SqlDatabase> Stores<D> {
+impl<D: SqlDatabase> Claims<D> {
     /// Returns the fence, the attempt and the message ID, or `None` if the key is not free.
     pub(crate) async fn take_claim(
         &self,
         key: &ClaimKey,
         claim: &Claim,
     ) -> Result<Option<StoredRow>, StoreError> {
-        // Whoever repeats a command under a key of their own sends another message id. Only the claim remembers the first one, by
-        // which handlers name what they do elsewhere: so it is on the disk before the handler runs.
+        // A retry under the caller's own key has a new message ID. Only the claim remembers the first one, which handlers use to
+        // name their effects elsewhere. So it must be on the disk before the handler runs.
         let key_is_message_id = key.key == claim.message_id.to_string();
         let durability = if key_is_message_id { Durability::Async } else { Durability::Synced };
         let fingerprint = claim.fingerprint.to_be_bytes();
-        self.checked().await.map_err(store_error)?;
-        let (inner, by) = (&*self.inner, queue_deadline::<D>());
-        let (lane, lone_turn) = (&inner.lanes.statements, inner.claim_queue.lone_turn());
-        if lone_turn.is_none() && !D::ONE_WRITER {
+        self.lanes.checked().await?;
+        let by = queue_deadline::<D>();
+        let (lane, lone_turn) = (&self.lanes.statements, self.claim_queue.lone_turn());
+        if lone_turn.is_none() {
             let _turn =
-                lane.wait(by, inner.batched_claim_turns.take(&key.scope)).await.map_err(store_error)?;
+                lane.wait(by, self.batched_claim_turns.take(&key.scope)).await.map_err(store_error)?;
             let asked = AskedClaim { key: key.clone(), claim: *claim, fingerprint, durability };
-            if let Some(taken) = inner.claim_queue.run(asked).await.pop() {
+            if let Some(taken) = self.claim_queue.run(asked).await.pop() {
                 return Ok(Some(taken));
             }
         }
@@ -131,7 +131,7 @@ impl<D: SqlDatabase> Stores<D> {
             SqlValue::millis(claim.lease),
             SqlValue::millis(kept_after(claim.lease)),
         ];
-        let _turn = lane.wait(by, inner.claim_turns.take(&key.scope)).await.map_err(store_error)?;
+        let _turn = lane.wait(by, self.claim_turns.take(&key.scope)).await.map_err(store_error)?;
         Ok(lane.run(Access::Write(durability), Some(by), &CLAIM, &values).await.map_err(store_error)?.pop())
     }
 }

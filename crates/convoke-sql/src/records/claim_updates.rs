@@ -1,13 +1,13 @@
-//! The outcomes, renewals and releases of claims, as Postgres stores them in [batches](crate::batch_queue).
+//! The outcomes, renewals and releases of claims, as Postgres stores them in [batches](crate::pool::batch_queue).
 use std::time::Duration;
 
 use convoke_core::backend::store::{ClaimHolder, ClaimKey, StoredOutcome};
 
+use super::claims::{RUNNING, final_state, stored_fence};
 use crate::{
-    batch_queue::{BatchQueue, Batched},
-    claims::{RUNNING, final_state, stored_fence},
+    base::statement::Statement,
     database::{Durability, SqlColumn, millis},
-    statement::Statement,
+    pool::batch_queue::{BatchQueue, Batched},
 };
 
 /// The largest answer that joins a batch. It limits the answers of a batch to 2 MiB.

@@ -1,33 +1,30 @@
-//! Idempotency keys: who runs a command, and how it ended.
-use std::time::Duration;
+//! Idempotency keys: which attempt runs a command, and its outcome.
+use std::{sync::Arc, time::Duration};
 
-use convoke_core::{
-    BoxFuture, Profile,
-    backend::{
-        format::RecordFormat,
-        store::{
-            Claim, ClaimHolder, ClaimKey, ClaimStatus, Claimed, IdempotencyStore, StoreError, StoredOutcome,
-        },
-    },
-    health::Finding,
+use convoke_core::backend::{
+    format::RecordFormat,
+    store::{Claim, ClaimHolder, ClaimKey, ClaimStatus, Claimed, StoreError, StoredOutcome},
 };
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use super::{
+    claim_batch::{AskedClaim, CLAIM_WAIT_MAX},
+    claim_updates::{ClaimChange, ClaimUpdate, OUTCOME_WAIT_MAX},
+};
 use crate::{
-    Stores,
-    commit::StoredRecord,
-    connection::LaneConnection,
-    database::{Durability, SqlDatabase, SqlValue, StoredRow, fetch},
-    error::store_error,
-    group_commit::{ClaimChange, ClaimUpdate},
-    statement::Statement,
+    base::statement::Statement,
+    database::{Durability, SqlDatabase, SqlValue, StoredRow},
+    pool::{Lanes, batch_queue::BatchQueue, connection::LaneConnection, turns::NamedTurns},
 };
 
 /// How long an abandoned claim is remembered, so that its next run has the same message id.
 pub(crate) const ABANDONED_RETENTION: Duration = Duration::from_secs(24 * 3600);
+/// The claims of one scope that may share a batch on Postgres, or a transaction on SQLite. There, a handler's transaction runs between
+/// two such rounds, so with few, a burst of claims would wait for longer than their lease.
+const CLAIMS_PER_ROUND: u32 = 64;
 /// Attempts to claim a key that others keep taking and releasing.
 const CLAIM_TRIES: u32 = 16;
-/// The first pause between two looks at a claim that a repeat waits for. Each pause is twice the last.
+/// The first pause between two looks at a claim that a duplicate waits for. Each pause is twice the last.
 const LOOK_FIRST: Duration = Duration::from_millis(25);
 /// The longest pause.
 const LOOK_MAX: Duration = Duration::from_millis(250);
@@ -50,151 +47,115 @@ static ENDED: Statement = Statement::new(
     WHERE scope = $1 AND key = $2 AND owner = $3 AND fence = $4 AND state <> 0",
 );
 
-impl<D: SqlDatabase> IdempotencyStore for Stores<D> {
-    fn name(&self) -> &'static str {
-        D::LABEL
+/// The claims of one node's stores, and the queues in which changes to them wait.
+pub(crate) struct Claims<D: SqlDatabase> {
+    pub(super) lanes: Arc<Lanes<D>>,
+    pub(super) claim_turns: NamedTurns,
+    pub(super) batched_claim_turns: NamedTurns,
+    pub(super) claim_queue: BatchQueue<AskedClaim>,
+    outcome_queue: BatchQueue<ClaimUpdate>,
+    pub(super) lease_queue: BatchQueue<ClaimUpdate>,
+}
+
+impl<D: SqlDatabase> Claims<D> {
+    pub(crate) fn new(lanes: &Arc<Lanes<D>>) -> Self {
+        let lane = &lanes.statements;
+        Self {
+            lanes: Arc::clone(lanes),
+            claim_turns: NamedTurns::new(if lane.shares_writes() { CLAIMS_PER_ROUND } else { lane.size() }),
+            batched_claim_turns: NamedTurns::new(CLAIMS_PER_ROUND),
+            claim_queue: BatchQueue::start(lane, CLAIM_WAIT_MAX),
+            outcome_queue: BatchQueue::start(&lanes.outcomes, OUTCOME_WAIT_MAX),
+            lease_queue: BatchQueue::start(&lanes.renewals, D::ANSWER_TIMEOUT),
+        }
     }
 
-    fn is_shared(&self) -> bool {
-        D::SHARED
-    }
-
-    fn claim<'a>(&'a self, key: &'a ClaimKey, claim: Claim) -> BoxFuture<'a, Result<Claimed, StoreError>> {
-        Box::pin(async move {
-            for _ in 0..CLAIM_TRIES {
-                if let Some(mut row) = self.take_claim(key, &claim).await? {
-                    let (fence, attempt, message_id) = (row.count(0), row.count(1), row.uuid(0)?);
-                    return Ok(Claimed::Owned { fence, message_id, attempt: attempts(attempt) });
-                }
-                if let Some(claimed) = self.look_at_claim(key, &claim).await? {
-                    return Ok(claimed);
-                }
+    pub(crate) async fn claim(&self, key: &ClaimKey, claim: Claim) -> Result<Claimed, StoreError> {
+        for _ in 0..CLAIM_TRIES {
+            if let Some(mut row) = self.take_claim(key, &claim).await? {
+                let (fence, attempt, message_id) = (row.count(0), row.count(1), row.uuid(0)?);
+                return Ok(Claimed::Owned { fence, message_id, attempt: attempts(attempt) });
             }
-            Ok(Claimed::Busy { remaining: LOOK_FIRST })
-        })
+            if let Some(claimed) = self.look_at_claim(key, &claim).await? {
+                return Ok(claimed);
+            }
+        }
+        Ok(Claimed::Busy { remaining: LOOK_FIRST })
     }
 
-    fn renew<'a>(
-        &'a self,
-        key: &'a ClaimKey,
-        holder: ClaimHolder,
-        lease: Duration,
-    ) -> BoxFuture<'a, Result<bool, StoreError>> {
-        Box::pin(self.renew_lease(key, holder, lease))
-    }
-
-    fn complete<'a>(
-        &'a self,
-        key: &'a ClaimKey,
+    /// Stores an outcome by itself. The database must have passed its checks.
+    pub(crate) async fn complete(
+        &self,
+        key: &ClaimKey,
         holder: ClaimHolder,
         outcome: StoredOutcome,
         retention: Duration,
-    ) -> BoxFuture<'a, Result<bool, StoreError>> {
-        Box::pin(async move {
-            check_size(&outcome)?;
-            self.checked().await.map_err(store_error)?;
-            if self.inner.shared_transactions.saw_lost_rows(key, holder.fence).await {
-                return self.release(key, holder, Duration::ZERO).await.map(|()| false);
-            }
-            let change = ClaimChange::Complete(outcome.clone());
-            if self
-                .inner
-                .outcome_queue
-                .try_store(ClaimUpdate { key: key.clone(), holder, change, retention })
-                .await
-            {
-                return Ok(true);
-            }
-            let values = completion(key, &holder, &outcome, retention);
-            if !self
-                .write_in(&self.inner.lanes.outcomes, Durability::Synced, &COMPLETE, &values)
-                .await?
-                .is_empty()
-            {
-                return Ok(true);
-            }
-            let ended_before = self.read(&ENDED, &held_claim(key, &holder)).await.map_err(store_error)?;
-            Ok(!ended_before.is_empty())
-        })
+    ) -> Result<bool, StoreError> {
+        let change = ClaimChange::Complete(outcome.clone());
+        let update = ClaimUpdate { key: key.clone(), holder, change, retention };
+        if self.outcome_queue.try_store(update).await {
+            return Ok(true);
+        }
+        let values = completion(key, &holder, &outcome, retention);
+        let stored =
+            self.lanes.write_in(&self.lanes.outcomes, Durability::Synced, &COMPLETE, &values).await?;
+        Ok(!stored.is_empty() || !self.lanes.read(&ENDED, &held_claim(key, &holder)).await?.is_empty())
     }
 
-    fn release<'a>(
-        &'a self,
-        key: &'a ClaimKey,
+    pub(crate) async fn release(
+        &self,
+        key: &ClaimKey,
         holder: ClaimHolder,
         remembered: Duration,
-    ) -> BoxFuture<'a, Result<(), StoreError>> {
-        Box::pin(async move {
-            self.checked().await.map_err(store_error)?;
-            let (change, retention) = (ClaimChange::Release, ABANDONED_RETENTION.max(remembered));
-            if self
-                .inner
-                .lease_queue
-                .try_store(ClaimUpdate { key: key.clone(), holder, change, retention })
-                .await
-            {
-                return Ok(());
-            }
-            let [scope, key, owner, fence] = held_claim(key, &holder);
-            let nobody = SqlValue::Bytes(&[]);
-            let values = [scope, key, owner, fence, nobody, SqlValue::millis(retention)];
-            self.write(&RELEASE, &values).await.map(drop)
-        })
+    ) -> Result<(), StoreError> {
+        self.lanes.checked().await?;
+        let (change, retention) = (ClaimChange::Release, ABANDONED_RETENTION.max(remembered));
+        let update = ClaimUpdate { key: key.clone(), holder, change, retention };
+        if self.lease_queue.try_store(update).await {
+            return Ok(());
+        }
+        let [scope, key, owner, fence] = held_claim(key, &holder);
+        let nobody = SqlValue::Bytes(&[]);
+        let values = [scope, key, owner, fence, nobody, SqlValue::millis(retention)];
+        self.lanes.write(&RELEASE, &values).await.map(drop)
     }
 
-    fn changed<'a>(&'a self, key: &'a ClaimKey, wait: Duration) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            let (until, mut pause) = (Instant::now() + wait, LOOK_FIRST);
-            let values = [SqlValue::Text(&key.scope), SqlValue::Text(&key.key)];
-            loop {
-                let runs = match timeout_at(until, self.read(&LOOK, &values)).await {
-                    Ok(Ok(rows)) => rows.first().is_some_and(|row| row.number(0) == 0 && row.number(3) > 0),
-                    _ => true, // who waits looks again by itself, and is told what is wrong
-                };
-                let now = Instant::now();
-                if !runs || now >= until {
-                    return;
-                }
-                sleep_until(until.min(now + pause)).await;
-                pause = (2 * pause).min(LOOK_MAX);
-            }
-        })
-    }
-
-    fn look<'a>(&'a self, key: &'a ClaimKey) -> BoxFuture<'a, Result<ClaimStatus, StoreError>> {
-        Box::pin(async move {
-            let values = [SqlValue::Text(&key.scope), SqlValue::Text(&key.key)];
-            let Some(mut row) = self.read(&LOOK, &values).await.map_err(store_error)?.pop() else {
-                return Ok(ClaimStatus::Absent);
+    /// Returns when the claim is no longer running, or after `wait`.
+    pub(crate) async fn changed(&self, key: &ClaimKey, wait: Duration) {
+        let (until, mut pause) = (Instant::now() + wait, LOOK_FIRST);
+        loop {
+            let runs = match timeout_at(until, self.row_of(key)).await {
+                Ok(Ok(row)) => row.is_some_and(|row| row.number(0) == 0 && row.number(3) > 0),
+                _ => true, // the caller's next claim reports the error
             };
-            Ok(match known_state(key, &row)? {
-                RUNNING => ClaimStatus::unfinished(row.uuid(2)?, row.count(1), row.number(3) > 0),
-                state => ClaimStatus::Done(StoredOutcome {
-                    rejected: state == REJECTED,
-                    answer: row.bytes(3).into(),
-                }),
-            })
+            let now = Instant::now();
+            if !runs || now >= until {
+                return;
+            }
+            sleep_until(until.min(now + pause)).await;
+            pause = (2 * pause).min(LOOK_MAX);
+        }
+    }
+
+    pub(crate) async fn look(&self, key: &ClaimKey) -> Result<ClaimStatus, StoreError> {
+        let Some(mut row) = self.row_of(key).await? else {
+            return Ok(ClaimStatus::Absent);
+        };
+        Ok(match known_state(key, &row)? {
+            RUNNING => ClaimStatus::unfinished(row.uuid(2)?, row.count(1), row.number(3) > 0),
+            state => {
+                ClaimStatus::Done(StoredOutcome { rejected: state == REJECTED, answer: row.bytes(3).into() })
+            }
         })
     }
 
-    fn ping(&self) -> BoxFuture<'_, Result<(), StoreError>> {
-        Box::pin(self.probe())
+    async fn row_of(&self, key: &ClaimKey) -> Result<Option<StoredRow>, StoreError> {
+        Ok(self.lanes.read(&LOOK, &[SqlValue::Text(&key.scope), SqlValue::Text(&key.key)]).await?.pop())
     }
 
-    fn findings(&self, profile: Profile) -> BoxFuture<'_, Vec<Finding>> {
-        Box::pin(self.findings_for(profile))
-    }
-
-    fn flush(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.flush_file())
-    }
-}
-
-impl<D: SqlDatabase> Stores<D> {
-    /// Says why a key could not be claimed. `None`: it has become free.
+    /// Returns why a key could not be claimed, or `None` if it has become free.
     async fn look_at_claim(&self, key: &ClaimKey, claim: &Claim) -> Result<Option<Claimed>, StoreError> {
-        let values = [SqlValue::Text(&key.scope), SqlValue::Text(&key.key)];
-        let Some(mut row) = self.read(&LOOK, &values).await.map_err(store_error)?.pop() else {
+        let Some(mut row) = self.row_of(key).await? else {
             return Ok(None);
         };
         let (state, fence, attempt, remaining) =
@@ -210,7 +171,7 @@ impl<D: SqlDatabase> Stores<D> {
         if row.bytes(0) == claim.owner.as_bytes() {
             // This owner has the claim already, and its answer was lost. Renewing starts the lease afresh.
             let holder = ClaimHolder { owner: claim.owner, fence };
-            let renewed = self.renew(key, holder, claim.lease).await?;
+            let renewed = Box::pin(self.renew_lease(key, holder, claim.lease)).await?;
             let owned = Claimed::Owned { fence, message_id, attempt: attempts(attempt) };
             return Ok(renewed.then_some(owned));
         }
@@ -233,6 +194,18 @@ fn known_state(key: &ClaimKey, row: &StoredRow) -> Result<i64, StoreError> {
     }
 }
 
+/// The result of storing the record that marks a handler as done.
+pub(crate) enum StoredRecord {
+    /// With the new version of a checkpoint.
+    Now(u64),
+    /// By an earlier call, with all that belongs to it.
+    Before,
+    /// Another run has the claim.
+    Fenced,
+    /// The checkpoint has another version.
+    Stale,
+}
+
 /// Stores an outcome, in a transaction that writes more.
 pub(crate) async fn complete<D: SqlDatabase>(
     connection: &mut LaneConnection<D>,
@@ -242,10 +215,10 @@ pub(crate) async fn complete<D: SqlDatabase>(
     retention: Duration,
 ) -> Result<StoredRecord, sqlx::Error> {
     let values = completion(key, &holder, outcome, retention);
-    if !fetch::<D>(connection, &COMPLETE, &values).await?.is_empty() {
+    if !connection.fetch(&COMPLETE, &values).await?.is_empty() {
         return Ok(StoredRecord::Now(0));
     }
-    let ended = fetch::<D>(connection, &ENDED, &held_claim(key, &holder)).await?;
+    let ended = connection.fetch(&ENDED, &held_claim(key, &holder)).await?;
     Ok(if ended.is_empty() { StoredRecord::Fenced } else { StoredRecord::Before })
 }
 

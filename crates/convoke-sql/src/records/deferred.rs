@@ -10,13 +10,14 @@ use convoke_core::backend::{
     store::StoreError,
 };
 
-use crate::{
-    Stores,
-    connection::LaneConnection,
-    database::{Durability, SqlDatabase, SqlValue, fetch},
-    error::store_error,
+use super::{
+    outbox::OutboxSlots,
     outbox_append::{append, insert_rows},
-    statement::Statement,
+};
+use crate::{
+    base::{error::store_error, statement::Statement},
+    database::{Durability, SqlDatabase, SqlValue},
+    pool::connection::LaneConnection,
 };
 
 /// The first place of a transaction's rows. The low 24 bits count its rows.
@@ -37,7 +38,7 @@ pub(crate) async fn defer<D: SqlDatabase>(
     outbox: &RelaySettings,
     slots: &RowsBySlot,
 ) -> Result<Vec<CommitReceipt>, sqlx::Error> {
-    let first = fetch::<D>(connection, &FIRST_PLACE, &[]).await?.first().map_or(0, |row| row.number(0));
+    let first = connection.fetch(&FIRST_PLACE, &[]).await?.first().map_or(0, |row| row.number(0));
     let scope = deferred_scope(outbox);
     for (&slot, rows) in slots {
         insert_rows(connection, &scope, slot, first, rows).await?;
@@ -48,7 +49,7 @@ pub(crate) async fn defer<D: SqlDatabase>(
         .collect())
 }
 
-impl<D: SqlDatabase> Stores<D> {
+impl<D: SqlDatabase> OutboxSlots<D> {
     /// Moves all deferred rows of these slots into them, and returns them with the receipts of their slots.
     pub(crate) async fn move_deferred(
         &self,
@@ -56,10 +57,10 @@ impl<D: SqlDatabase> Stores<D> {
         slots: &[u16],
     ) -> Result<Vec<(CommitReceipt, Vec<StagedRow>)>, StoreError> {
         // If a crash undoes the move, the rows are deferred again, and a sweep finds them.
-        let mut transaction = self.begin_writing(Durability::Async).await.map_err(store_error)?;
+        let mut transaction = self.lanes.begin_writing(Durability::Async).await?;
         let (scope, slots) = (deferred_scope(outbox), format!("{slots:?}"));
         let values = [SqlValue::Text(&scope), SqlValue::Number(0), SqlValue::Text(&slots)];
-        let found = fetch::<D>(&mut transaction, &TAKE_OUT, &values).await;
+        let found = transaction.fetch(&TAKE_OUT, &values).await;
         let mut found = transaction.noted(found).map_err(store_error)?;
         found.sort_by_key(|row| row.number(1));
         let mut moved = RowsBySlot::new();

@@ -1,33 +1,22 @@
-//! Messages on their way to the broker, which one relay at a time takes out.
+//! The slots of the outbox. One relay at a time leases a slot and removes its published rows.
 use std::{sync::Arc, time::Duration};
 
-use convoke_core::{
-    BoxFuture,
-    backend::{
-        outbox::{
-            AwaitedRows, Committed, OutboxCommit, OutboxStore, RelaySettings, RoutingKey, RowBatch,
-            RowResult, SlotLease, SlotState, SplitCommit, StagedRow, Writes,
-        },
-        projection::ProjectionStore,
-        store::StoreError,
-    },
+use convoke_core::backend::{
+    outbox::{RelaySettings, RowBatch, RowResult, SlotLease, SlotState, StagedRow},
+    store::StoreError,
 };
-use tokio::time::{Instant, timeout_at};
 
-use crate::{
-    Stores,
-    commit::{SLOTS, hashed_slot, slot_of},
-    connection::{LaneConnection, within},
-    database::{Durability, SqlDatabase, SqlValue, StoredRow, fetch},
+use super::{
     deferred::deferred_scope,
-    error::store_error,
-    outbox_settle::SettledSlot,
-    projection::SqlProjections,
-    statement::Statement,
-    transaction::HandlerTransaction,
+    outbox_settle::{PublishedRows, SETTLE_WAIT_MAX, SettledSlot},
+};
+use crate::{
+    base::{error::store_error, statement::Statement},
+    database::{Durability, SqlDatabase, SqlValue, StoredRow, within},
+    pool::{Lanes, batch_queue::BatchQueue, connection::LaneConnection},
 };
 
-/// The longest text that says why a message was put aside.
+/// The longest stored reason for quarantining a message.
 const PROBLEM_BYTES_MAX: usize = 1000;
 
 static SLOT: Statement =
@@ -71,128 +60,68 @@ static GIVE_BACK: Statement = Statement::new(
     WHERE scope = $1 AND slot = $2 AND relay = $3 AND fence = $4 RETURNING fence",
 );
 
-impl<D: SqlDatabase> OutboxStore for Stores<D> {
-    fn slots(&self) -> u16 {
-        SLOTS
-    }
-
-    /// Any row can join a commit, so no key carries a tag.
-    fn tag(&self, _: RoutingKey<'_>) -> Option<String> {
-        Some(String::new())
-    }
-
-    fn check(&self, writes: &Writes, _: RoutingKey<'_>) -> Result<(), StoreError> {
-        HandlerTransaction::find(std::slice::from_ref(writes), self).map(drop)
-    }
-
-    fn commit<'a>(
-        &'a self,
-        outbox: &'a RelaySettings,
-        commit: OutboxCommit<'a>,
-    ) -> BoxFuture<'a, Result<Committed, StoreError>> {
-        let slots = commit.rows_in_slot(slot_of(&commit));
-        Box::pin(async move { self.commit_now(outbox, commit, slots).await.map(SplitCommit::into_one_slot) })
-    }
-
-    fn commit_by_key<'a>(
-        &'a self,
-        outbox: &'a RelaySettings,
-        commit: OutboxCommit<'a>,
-    ) -> BoxFuture<'a, Result<SplitCommit, StoreError>> {
-        Box::pin(self.commit_now(outbox, commit, commit.rows_by_slot(slot_of(&commit), hashed_slot)))
-    }
-
-    fn take<'a>(
-        &'a self,
-        outbox: &'a RelaySettings,
-        slot: u16,
-    ) -> BoxFuture<'a, Result<SlotState, StoreError>> {
-        Box::pin(async move {
-            let [waiting, set_aside] = self.swept_counts(outbox, slot).await?;
-            if waiting == 0 {
-                return Ok(SlotState { set_aside, ..SlotState::default() });
-            }
-            let key = [SqlValue::Text(&outbox.scope), SqlValue::Number(slot.into())];
-            let [scope, slot] = key;
-            let relay = SqlValue::Bytes(outbox.relay.as_bytes());
-            let taken = self.write(&TAKE, &[scope, slot, relay, SqlValue::millis(outbox.lease)]).await?;
-            match taken.first() {
-                Some(taken) => {
-                    self.slot_state(outbox, key, taken.count(0), taken.count(1), Some(taken.count(2))).await
-                }
-                None => self.slot_state(outbox, key, waiting, set_aside, None).await,
-            }
-        })
-    }
-
-    fn settle<'a>(
-        &'a self,
-        outbox: &'a RelaySettings,
-        slot_lease: SlotLease,
-        rows: &'a [RowResult],
-    ) -> BoxFuture<'a, Result<SlotState, StoreError>> {
-        Box::pin(async move {
-            let key = [SqlValue::Text(&outbox.scope), SqlValue::Number(slot_lease.slot.into())];
-            let settled = if rows.iter().all(|row| row.set_aside.is_none()) {
-                self.settle_published(outbox, slot_lease, rows).await?
-            } else {
-                let mut transaction = self.begin_writing(Durability::Async).await.map_err(store_error)?;
-                let settled =
-                    within::<D, _>(Self::settle_rows(&mut transaction, outbox, slot_lease, rows)).await;
-                let settled = transaction.noted(settled).map_err(store_error)?;
-                settled.map(|[waiting, set_aside]| SettledSlot { waiting, set_aside, rows: None })
-            };
-            if let Some(SettledSlot { waiting, set_aside, rows }) = settled {
-                let fence = Some(slot_lease.fence);
-                return match rows.filter(|rows| rows.len() <= outbox.batch_max) {
-                    Some(rows) => state_with(rows, waiting, set_aside, fence),
-                    None => self.slot_state(outbox, key, waiting, set_aside, fence).await,
-                };
-            }
-            let [waiting, set_aside] = self.slot_counts(&outbox.scope, slot_lease.slot).await?;
-            self.slot_state(outbox, key, waiting, set_aside, None).await
-        })
-    }
-
-    fn give_back<'a>(
-        &'a self,
-        outbox: &'a RelaySettings,
-        slot_lease: SlotLease,
-    ) -> BoxFuture<'a, Result<(), StoreError>> {
-        Box::pin(async move { self.write(&GIVE_BACK, &held_slot(outbox, slot_lease)).await.map(drop) })
-    }
-
-    fn drained<'a>(
-        &'a self,
-        outbox: &'a RelaySettings,
-        deadline: Instant,
-    ) -> BoxFuture<'a, Result<(), StoreError>> {
-        Box::pin(async move { self.drained_for(outbox, &AwaitedRows::all(), deadline).await })
-    }
-
-    fn drained_for<'a>(
-        &'a self,
-        outbox: &'a RelaySettings,
-        awaited: &'a AwaitedRows,
-        deadline: Instant,
-    ) -> BoxFuture<'a, Result<(), StoreError>> {
-        Box::pin(async move {
-            let drained = timeout_at(deadline, self.wait_until_drained(outbox, awaited)).await;
-            drained
-                .map_err(|_| StoreError::unavailable("the outbox has not published its messages in time"))?
-        })
-    }
-
-    fn projections(&self) -> Option<Arc<dyn ProjectionStore>> {
-        Some(Arc::new(SqlProjections(self.clone())))
-    }
+/// The slots of the outbox, as relays use them.
+pub(crate) struct OutboxSlots<D: SqlDatabase> {
+    pub(super) lanes: Arc<Lanes<D>>,
+    pub(super) settle_queue: BatchQueue<PublishedRows>,
 }
 
-impl<D: SqlDatabase> Stores<D> {
-    /// The number of rows of a slot that wait, and of those that were put aside.
+impl<D: SqlDatabase> OutboxSlots<D> {
+    pub(crate) fn new(lanes: &Arc<Lanes<D>>) -> Self {
+        Self { lanes: Arc::clone(lanes), settle_queue: BatchQueue::start(&lanes.statements, SETTLE_WAIT_MAX) }
+    }
+
+    pub(crate) async fn take(&self, outbox: &RelaySettings, slot: u16) -> Result<SlotState, StoreError> {
+        let [waiting, set_aside] = self.swept_counts(outbox, slot).await?;
+        if waiting == 0 {
+            return Ok(SlotState { set_aside, ..SlotState::default() });
+        }
+        let key = [SqlValue::Text(&outbox.scope), SqlValue::Number(slot.into())];
+        let [scope, slot] = key;
+        let relay = SqlValue::Bytes(outbox.relay.as_bytes());
+        let taken = self.lanes.write(&TAKE, &[scope, slot, relay, SqlValue::millis(outbox.lease)]).await?;
+        match taken.first() {
+            Some(taken) => {
+                self.slot_state(outbox, key, taken.count(0), taken.count(1), Some(taken.count(2))).await
+            }
+            None => self.slot_state(outbox, key, waiting, set_aside, None).await,
+        }
+    }
+
+    pub(crate) async fn settle(
+        &self,
+        outbox: &RelaySettings,
+        slot_lease: SlotLease,
+        rows: &[RowResult],
+    ) -> Result<SlotState, StoreError> {
+        let key = [SqlValue::Text(&outbox.scope), SqlValue::Number(slot_lease.slot.into())];
+        let settled = if rows.iter().all(|row| row.set_aside.is_none()) {
+            self.settle_published(outbox, slot_lease, rows).await?
+        } else {
+            let mut transaction = self.lanes.begin_writing(Durability::Async).await?;
+            let settled = within::<D, _>(Self::settle_rows(&mut transaction, outbox, slot_lease, rows)).await;
+            let settled = transaction.noted(settled).map_err(store_error)?;
+            settled.map(|[waiting, set_aside]| SettledSlot { waiting, set_aside, rows: None })
+        };
+        if let Some(SettledSlot { waiting, set_aside, rows }) = settled {
+            let fence = Some(slot_lease.fence);
+            return match rows.filter(|rows| rows.len() <= outbox.batch_max) {
+                Some(rows) => state_with(rows, waiting, set_aside, fence),
+                None => self.slot_state(outbox, key, waiting, set_aside, fence).await,
+            };
+        }
+        let [waiting, set_aside] = self.slot_counts(&outbox.scope, slot_lease.slot).await?;
+        self.slot_state(outbox, key, waiting, set_aside, None).await
+    }
+
+    pub(crate) async fn give_back(&self, outbox: &RelaySettings, lease: SlotLease) -> Result<(), StoreError> {
+        self.lanes.write(&GIVE_BACK, &held_slot(outbox, lease)).await.map(drop)
+    }
+
+    /// The number of rows of a slot that wait, and of those that are quarantined.
     pub(crate) async fn slot_counts(&self, scope: &str, slot: u16) -> Result<[u64; 2], StoreError> {
         let key = [SqlValue::Text(scope), SqlValue::Number(slot.into())];
-        let found = self.read(&SLOT, &key).await.map_err(store_error)?;
+        let found = self.lanes.read(&SLOT, &key).await?;
         Ok(found.first().map_or([0, 0], |found| [found.count(0), found.count(1)]))
     }
 
@@ -201,7 +130,7 @@ impl<D: SqlDatabase> Stores<D> {
         let deferred = deferred_scope(outbox);
         let values =
             [SqlValue::Text(&outbox.scope), SqlValue::Number(slot.into()), SqlValue::Text(&deferred)];
-        let Some(found) = self.read(&SWEPT_SLOT, &values).await.map_err(store_error)?.pop() else {
+        let Some(found) = self.lanes.read(&SWEPT_SLOT, &values).await?.pop() else {
             return Ok([0, 0]);
         };
         if found.count(2) == 0 {
@@ -211,7 +140,8 @@ impl<D: SqlDatabase> Stores<D> {
         self.slot_counts(&outbox.scope, slot).await
     }
 
-    /// Removes rows, and returns how many wait and were put aside. `None`: another relay has the slot, and nothing changed.
+    /// Removes rows, and returns how many wait and are quarantined. Returns `None`, and changes nothing, if another relay has
+    /// the slot.
     async fn settle_rows(
         transaction: &mut LaneConnection<D>,
         outbox: &RelaySettings,
@@ -220,13 +150,13 @@ impl<D: SqlDatabase> Stores<D> {
     ) -> Result<Option<[u64; 2]>, sqlx::Error> {
         let [scope, slot, relay, fence] = held_slot(outbox, slot_lease);
         let places = published_places(rows);
-        let removed = fetch::<D>(transaction, &REMOVE, &[scope, slot, SqlValue::Text(&places)]).await?.len();
+        let removed = transaction.fetch(&REMOVE, &[scope, slot, SqlValue::Text(&places)]).await?.len();
         let mut put_aside = 0;
         for row in rows {
             let Some(problem) = &row.set_aside else { continue };
             let place = SqlValue::Number(row.place.parse().unwrap_or(-1));
             let values = [scope, slot, place, SqlValue::Text(shortened(problem))];
-            put_aside += fetch::<D>(transaction, &PUT_ASIDE, &values).await?.len();
+            put_aside += transaction.fetch(&PUT_ASIDE, &values).await?.len();
         }
         let values = [
             scope,
@@ -237,7 +167,7 @@ impl<D: SqlDatabase> Stores<D> {
             SqlValue::count(put_aside),
             SqlValue::millis(outbox.lease),
         ];
-        let settled = fetch::<D>(transaction, &SETTLE, &values).await?;
+        let settled = transaction.fetch(&SETTLE, &values).await?;
         let Some(settled) = settled.first() else { return Ok(None) };
         transaction.commit().await?;
         Ok(Some([settled.count(0), settled.count(1)]))
@@ -256,7 +186,7 @@ impl<D: SqlDatabase> Stores<D> {
             return Ok(SlotState { set_aside, ..SlotState::default() });
         }
         let rows_max = if fence.is_some() { SqlValue::count(outbox.batch_max) } else { SqlValue::count(1) };
-        let found = self.read(&ROWS, &[scope, slot, rows_max]).await.map_err(store_error)?;
+        let found = self.lanes.read(&ROWS, &[scope, slot, rows_max]).await?;
         state_with(found, waiting, set_aside, fence)
     }
 }
@@ -293,7 +223,7 @@ pub(crate) fn published_places(rows: &[RowResult]) -> String {
     format!("[{}]", published.collect::<Vec<_>>().join(","))
 }
 
-/// A problem as it is stored: never empty, and not longer than a person reads.
+/// A problem as it is stored. It is never empty, because that marks a waiting row.
 fn shortened(problem: &str) -> &str {
     if problem.is_empty() { "unknown" } else { &problem[..problem.floor_char_boundary(PROBLEM_BYTES_MAX)] }
 }

@@ -4,10 +4,12 @@ use std::{fmt::Write as _, ops::RangeInclusive};
 use convoke_core::backend::outbox::{CommitReceipt, RelayOwner, RelaySettings, RowsBySlot, StagedRow};
 
 use crate::{
-    connection::LaneConnection,
-    database::{SqlDatabase, SqlValue, StoredRow, fetch},
-    shared_transaction::{take_verification, verify},
-    statement::Statement,
+    base::statement::Statement,
+    database::{SqlDatabase, SqlValue, StoredRow, rows_max},
+    pool::{
+        connection::LaneConnection,
+        shared_transaction::{take_verification, verify},
+    },
 };
 
 /// The most rows that [`INSERT`] takes at once.
@@ -90,8 +92,7 @@ static VERIFY_COMPLETE_AND_INSERT: Statement =
     Statement::new(concat!(verify!(), "; ", complete_and_insert_in_steps!()));
 /// Appends any number of rows in one round trip, which keeps the slots locked briefly. The arrays have one element per row, and
 /// `$3` counts the rows that follow it in its slot. The first `ORDER BY` is the lock order.
-#[cfg(feature = "postgres")]
-pub(crate) static RESERVE_AND_INSERT_ALL: Statement = Statement::new(concat!(
+static RESERVE_AND_INSERT_ALL: Statement = Statement::new(concat!(
     "WITH reserved (last_place, waiting, fence, lease_left, slot) AS (",
     reserve!(
         "SELECT $1, slot, count(*), count(*), 0, $4, 1, {now} + $5 FROM unnest($2) AS slot GROUP BY slot ORDER BY slot"
@@ -118,7 +119,13 @@ pub(crate) async fn append<D: SqlDatabase>(
     if slots.values().any(|rows| rows.len() as u64 > outbox.rows_max) {
         return Ok(None);
     }
-    let reserved = D::append_rows(connection, outbox, slots).await?;
+    // Most commits have one row, and its statement needs no arrays.
+    let reserved = if D::WRITES_IN_WITH && slots.values().map(Vec::len).sum::<usize>() != 1 {
+        let text = RESERVE_AND_INSERT_ALL.text_in(&D::DIALECT, connection.schema.as_ref());
+        D::append_rows(connection, text, outbox, slots).await?
+    } else {
+        Box::pin(append_slot_by_slot(connection, outbox, slots)).await?
+    };
     if reserved.len() < slots.len() {
         return Ok(None);
     }
@@ -152,7 +159,7 @@ pub(crate) async fn complete_and_append<D: SqlDatabase>(
     } else {
         &COMPLETE_AND_INSERT_IN_STEPS
     };
-    let mut rows = fetch::<D>(connection, statement, &values).await?;
+    let mut rows = connection.fetch(statement, &values).await?;
     if connection.is_for_handler && D::ONE_WRITER {
         take_verification(connection, &mut rows);
     }
@@ -187,8 +194,10 @@ fn reservation(outbox: &RelaySettings, slot: u16, count: usize) -> [SqlValue<'_>
     ]
 }
 
-/// Implements [`SqlDatabase::append_rows`] with statements that every database has.
-pub(crate) async fn append_slot_by_slot<D: SqlDatabase>(
+/// Appends rows with statements that every database has, and returns the reservation of each slot up to the first full one.
+///
+/// Slots must be locked in ascending order, or commits could deadlock each other.
+async fn append_slot_by_slot<D: SqlDatabase>(
     connection: &mut LaneConnection<D>,
     outbox: &RelaySettings,
     slots: &RowsBySlot,
@@ -203,7 +212,7 @@ pub(crate) async fn append_slot_by_slot<D: SqlDatabase>(
             }
             rows => (&RESERVE, rows),
         };
-        let Some(reserved) = fetch::<D>(connection, reserve, &values).await?.pop() else { break };
+        let Some(reserved) = connection.fetch(reserve, &values).await?.pop() else { break };
         insert_rows(connection, &outbox.scope, slot, *places(&reserved, rows.len()).start(), rows).await?;
         reservations.push(reserved);
     }
@@ -233,14 +242,9 @@ pub(crate) async fn insert_rows<D: SqlDatabase>(
             SqlValue::Text(&index),
             SqlValue::Bytes(&packed),
         ];
-        fetch::<D>(connection, &INSERT, &values).await?;
+        connection.fetch(&INSERT, &values).await?;
     }
     Ok(())
-}
-
-/// The limit of a slot, as statements take it.
-pub(crate) fn rows_max(outbox: &RelaySettings) -> i64 {
-    i64::try_from(outbox.rows_max).unwrap_or(i64::MAX)
 }
 
 /// The places that were reserved for `count` rows.

@@ -8,12 +8,10 @@ use convoke_core::backend::{
 };
 use tokio::time::sleep;
 
+use super::{deferred::deferred_scope, outbox::OutboxSlots};
 use crate::{
-    Stores,
+    base::statement::Statement,
     database::{SqlDatabase, SqlValue},
-    deferred::deferred_scope,
-    error::store_error,
-    statement::Statement,
 };
 
 /// The pauses between two looks. A relay usually needs a few milliseconds.
@@ -40,7 +38,7 @@ struct OccupiedSlot {
     newest: i64,
 }
 
-impl<D: SqlDatabase> Stores<D> {
+impl<D: SqlDatabase> OutboxSlots<D> {
     /// Returns when the awaited rows that are committed now have been published or quarantined. The caller sets the deadline.
     pub(crate) async fn wait_until_drained(
         &self,
@@ -92,7 +90,7 @@ impl<D: SqlDatabase> Stores<D> {
     }
 
     async fn occupied_slots(&self, values: &[SqlValue<'_>]) -> Result<Vec<OccupiedSlot>, StoreError> {
-        let rows = self.read(&OCCUPIED, values).await.map_err(store_error)?;
+        let rows = self.lanes.read(&OCCUPIED, values).await?;
         Ok(rows
             .iter()
             .map(|row| OccupiedSlot { slot: row.number(0), oldest: row.number(1), newest: row.number(2) })

@@ -7,13 +7,11 @@ use convoke_core::backend::{
 };
 use tokio::time::Instant;
 
+use super::outbox::{OutboxSlots, held_slot, published_places};
 use crate::{
-    Stores,
-    batch_queue::Batched,
+    base::statement::Statement,
     database::{Durability, SqlColumn, SqlDatabase, SqlValue, StoredRow, millis},
-    error::store_error,
-    outbox::{held_slot, published_places},
-    statement::Statement,
+    pool::batch_queue::Batched,
 };
 
 /// The batches that a slot tries before it waits alone for its lock. Commits lock it briefly.
@@ -145,7 +143,7 @@ impl Batched for PublishedRows {
     }
 }
 
-impl<D: SqlDatabase> Stores<D> {
+impl<D: SqlDatabase> OutboxSlots<D> {
     /// Removes rows that the broker has taken. `None`: another relay has the slot, and nothing changed.
     pub(crate) async fn settle_published(
         &self,
@@ -153,10 +151,10 @@ impl<D: SqlDatabase> Stores<D> {
         slot_lease: SlotLease,
         rows: &[RowResult],
     ) -> Result<Option<SettledSlot>, StoreError> {
-        self.checked().await.map_err(store_error)?;
-        let queue = &self.inner.settle_queue;
+        self.lanes.checked().await?;
+        let queue = &self.settle_queue;
         let lone_turn = queue.lone_turn();
-        if lone_turn.is_none() && !D::ONE_WRITER {
+        if lone_turn.is_none() {
             let since = Instant::now();
             for _ in (0..BATCH_TRIES).take_while(|_| since.elapsed() < SETTLE_WAIT_MAX) {
                 let places = rows.iter().filter_map(|row| row.place.parse().ok()).collect();
@@ -170,6 +168,6 @@ impl<D: SqlDatabase> Stores<D> {
         let places = published_places(rows);
         let values = [scope, slot, SqlValue::Text(&places), relay, fence, SqlValue::millis(outbox.lease)];
         let statement = if D::WRITES_IN_WITH { &SETTLE } else { &SETTLE_IN_STEPS };
-        self.write(statement, &values).await.map(SettledSlot::of)
+        self.lanes.write(statement, &values).await.map(SettledSlot::of)
     }
 }

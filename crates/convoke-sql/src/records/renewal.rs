@@ -4,14 +4,14 @@ use std::time::Duration;
 use convoke_core::backend::store::{ClaimHolder, ClaimKey, StoreError};
 use tokio::time::sleep;
 
+use super::{
+    claim_updates::{ClaimChange, ClaimUpdate},
+    claims::{ABANDONED_RETENTION, Claims, held_claim},
+};
 use crate::{
-    Stores,
-    claims::{ABANDONED_RETENTION, held_claim},
+    base::{error::store_error, statement::Statement},
     database::{Durability, SqlDatabase, SqlValue},
-    error::store_error,
-    group_commit::{ClaimChange, ClaimUpdate},
-    lane::Access,
-    statement::Statement,
+    pool::lane::Access,
 };
 
 /// The pauses between attempts to renew a claim whose row is locked. Duplicates lock it briefly, and its commit until it ends.
@@ -50,7 +50,7 @@ pub(crate) fn kept_after(lease: Duration) -> Duration {
     KEPT_MIN.saturating_add(lease)
 }
 
-impl<D: SqlDatabase> Stores<D> {
+impl<D: SqlDatabase> Claims<D> {
     /// Returns what is left of another owner's lease. If that is more than its length, the clock was set back, and the lease
     /// starts again. A holder that is alive renews it in time.
     pub(crate) async fn lease_left(
@@ -62,7 +62,8 @@ impl<D: SqlDatabase> Stores<D> {
         let lease = kept.checked_sub(KEPT_MIN).filter(|lease| left > *lease + CLOCK_NOISE_MAX);
         let Some(lease) = lease else { return Ok(left) };
         let [noise, length, kept] = [CLOCK_NOISE_MAX, lease, kept].map(SqlValue::millis);
-        self.write(&RESTART, &[SqlValue::Text(&key.scope), SqlValue::Text(&key.key), noise, length, kept])
+        self.lanes
+            .write(&RESTART, &[SqlValue::Text(&key.scope), SqlValue::Text(&key.key), noise, length, kept])
             .await?;
         Ok(lease)
     }
@@ -73,20 +74,20 @@ impl<D: SqlDatabase> Stores<D> {
         holder: ClaimHolder,
         lease: Duration,
     ) -> Result<bool, StoreError> {
-        self.checked().await.map_err(store_error)?;
+        self.lanes.checked().await?;
         let (change, retention) = (ClaimChange::Renew(lease), kept_after(lease));
         let update = ClaimUpdate { key: key.clone(), holder, change, retention };
-        if !self.has_snapshots() && self.inner.lease_queue.try_store(update).await {
+        if !self.lanes.has_snapshots() && self.lease_queue.try_store(update).await {
             return Ok(true);
         }
-        let (lane, claim) = (&self.inner.lanes.renewals, held_claim(key, &holder));
+        let (lane, claim) = (&self.lanes.renewals, held_claim(key, &holder));
         let [scope, key, owner, fence] = claim;
         // An extended lease is left alone, because an update would conflict with the handler's transaction.
-        let enough = if self.has_snapshots() { lease } else { Duration::MAX };
+        let enough = if self.lanes.has_snapshots() { lease } else { Duration::MAX };
         let [lease, kept, enough_millis] = [lease, retention, enough].map(SqlValue::millis);
         for pause in LOCKED_PAUSES_MS {
             let values = [scope, key, owner, fence, lease, kept, enough_millis];
-            if !self.write_in(lane, Durability::Async, &RENEW, &values).await?.is_empty() {
+            if !self.lanes.write_in(lane, Durability::Async, &RENEW, &values).await?.is_empty() {
                 return Ok(true);
             }
             match lane.run(Access::Read, None, &LEASE_LEFT, &claim).await.map_err(store_error)?.pop() {
@@ -113,6 +114,6 @@ impl<D: SqlDatabase> Stores<D> {
             SqlValue::millis(lease),
             SqlValue::millis(kept_after(lease)),
         ];
-        self.write(&EXTEND, &values).await.map(drop)
+        self.lanes.write(&EXTEND, &values).await.map(drop)
     }
 }

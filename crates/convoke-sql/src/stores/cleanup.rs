@@ -4,11 +4,10 @@ use std::{sync::Weak, time::Duration};
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{debug, warn};
 
+use super::{SqlStoresInner, Stores};
 use crate::{
-    Stores,
+    base::statement::Statement,
     database::{SqlDatabase, SqlValue},
-    statement::Statement,
-    stores::SqlStoresInner,
 };
 
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
@@ -49,17 +48,18 @@ pub(crate) async fn remove_expired<D: SqlDatabase>(stores: Weak<SqlStoresInner<D
         ticks.tick().await;
         let Some(inner) = stores.upgrade() else { return };
         let stores = Stores { inner };
-        if let Err(error) = stores.look_at_file() {
+        let lanes = &stores.inner.lanes;
+        if let Err(error) = lanes.look_at_file() {
             warn!(%error, "failed to find the database");
             continue;
         }
-        if let Err(error) = stores.read_oldest_version().await {
+        if let Err(error) = lanes.read_oldest_version().await {
             debug!(%error, "failed to read the version of the tables");
         }
         let applied = stores.require_projection_tables().await.is_ok().then_some(&REMOVE_APPLIED);
         for statement in REMOVE_EXPIRED.iter().chain(applied) {
             loop {
-                match stores.write(statement, &[SqlValue::count(REMOVED_AT_ONCE)]).await {
+                match lanes.write(statement, &[SqlValue::count(REMOVED_AT_ONCE)]).await {
                     Ok(removed) if removed.len() >= REMOVED_AT_ONCE => {}
                     Ok(_) => break,
                     Err(error) => {

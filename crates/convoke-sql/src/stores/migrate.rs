@@ -1,7 +1,7 @@
 //! Creates and updates Convoke's tables in numbered steps.
 //!
 //! `convoke_schema` has one row for each step that was applied, with the step's number as its `id`. The `version` in row 1 is
-//! the oldest [`SCHEMA_VERSION`](crate::check::SCHEMA_VERSION) that can still run. Every release checks that row, and ignores
+//! the oldest [`SCHEMA_VERSION`](crate::database::check::SCHEMA_VERSION) that can still run. Every release checks that row, and ignores
 //! the steps that it does not know.
 pub(crate) mod lock_wait;
 
@@ -10,13 +10,16 @@ use std::sync::OnceLock;
 use sqlx::{AssertSqlSafe, Connection as _, Pool, SqlSafeStr as _};
 use tracing::info;
 
+use super::{Stores, projection::tables};
 use crate::{
-    Error, Stores,
-    check::{is_missing_table, newer_schema},
-    database::SqlDatabase,
-    error::code_of,
-    projection::tables,
-    statement::Statement,
+    base::{
+        error::{Error, code_of},
+        statement::Statement,
+    },
+    database::{
+        SqlDatabase,
+        check::{check_pool, is_missing_table, newer_schema},
+    },
 };
 use lock_wait::{take_lock, until_unlocked};
 
@@ -59,7 +62,7 @@ impl<D: SqlDatabase> Stores<D> {
     /// Returns an error if the database is unreachable or denies permission to create tables, if a lock stays taken for 10
     /// minutes, or if a newer release has changed the tables so that this one cannot use them.
     pub async fn migrate(pool: &Pool<D>) -> Result<(), Error> {
-        crate::url::check_pool(pool)?;
+        check_pool(pool)?;
         let failed = |error| Error::of("failed to create Convoke's tables", error);
         let applied = applied_steps(pool).await.map_err(failed)?;
         if let Some(newer) =

@@ -9,12 +9,11 @@ use convoke_core::{
     },
 };
 
+use super::Stores;
 use crate::{
-    Stores,
-    connection::{LaneConnection, within},
-    database::{Durability, SqlDatabase, SqlValue, StoredRow, fetch},
-    error::store_error,
-    statement::Statement,
+    base::{error::store_error, statement::Statement},
+    database::{Durability, SqlDatabase, SqlValue, StoredRow, within},
+    pool::connection::LaneConnection,
 };
 
 /// Most rows of one page.
@@ -66,7 +65,7 @@ impl<D: SqlDatabase> OutboxAdmin for ServiceOutbox<D> {
             let [slot, place] = after.map_or(Ok([SqlValue::Number(-1); 2]), read_place)?;
             let waits = SqlValue::Number((part == OutboxPart::Waiting).into());
             let values = [SqlValue::Text(&self.scope), waits, slot, place, SqlValue::count(limit)];
-            let rows = self.stores.read(&PAGE, &values).await.map_err(store_error)?;
+            let rows = self.stores.inner.lanes.read(&PAGE, &values).await?;
             let rows = rows.into_iter().map(waiting_row).collect::<Result<_, _>>()?;
             Ok(OutboxPage::new(rows, limit))
         })
@@ -74,8 +73,7 @@ impl<D: SqlDatabase> OutboxAdmin for ServiceOutbox<D> {
 
     fn count(&self) -> BoxFuture<'_, Result<[u64; 2], StoreError>> {
         Box::pin(async {
-            let counted = self.stores.read(&COUNT, &[SqlValue::Text(&self.scope)]).await;
-            let counted = counted.map_err(store_error)?;
+            let counted = self.stores.inner.lanes.read(&COUNT, &[SqlValue::Text(&self.scope)]).await?;
             Ok(counted.first().map_or([0, 0], |counted| [counted.count(0), counted.count(1)]))
         })
     }
@@ -83,7 +81,7 @@ impl<D: SqlDatabase> OutboxAdmin for ServiceOutbox<D> {
     fn retry<'a>(&'a self, place: &'a str) -> BoxFuture<'a, Result<bool, StoreError>> {
         Box::pin(async move {
             let [slot, place] = read_place(place)?;
-            let mut transaction = self.stores.begin_writing(Durability::Synced).await.map_err(store_error)?;
+            let mut transaction = self.stores.inner.lanes.begin_writing(Durability::Synced).await?;
             let is_back = within::<D, _>(self.put_back(&mut transaction, slot, place)).await;
             transaction.noted(is_back).map_err(store_error)
         })
@@ -98,11 +96,11 @@ impl<D: SqlDatabase> ServiceOutbox<D> {
         place: SqlValue<'_>,
     ) -> Result<bool, sqlx::Error> {
         let scope = SqlValue::Text(&self.scope);
-        let reserved = fetch::<D>(transaction, &RESERVE_LAST, &[scope, slot]).await?;
+        let reserved = transaction.fetch(&RESERVE_LAST, &[scope, slot]).await?;
         let Some(last) = reserved.first().map(|slot| SqlValue::Number(slot.number(0))) else {
             return Ok(false);
         };
-        if fetch::<D>(transaction, &PUT_BACK, &[scope, slot, place, last]).await?.is_empty() {
+        if transaction.fetch(&PUT_BACK, &[scope, slot, place, last]).await?.is_empty() {
             return Ok(false); // and the place is free again
         }
         transaction.commit().await?;

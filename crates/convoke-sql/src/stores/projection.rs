@@ -19,12 +19,10 @@ use convoke_core::{
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use super::Stores;
 use crate::{
-    Stores,
-    connection::within,
-    database::{Durability, SqlDatabase, SqlValue, StoredRow, fetch},
-    error::store_error,
-    statement::Statement,
+    base::{error::store_error, statement::Statement},
+    database::{Durability, SqlDatabase, SqlValue, StoredRow, within},
 };
 use batch::SqlBatch;
 use session::CleanSession;
@@ -70,7 +68,7 @@ impl<D: SqlDatabase> SqlProjections<D> {
         values: &[SqlValue<'_>],
     ) -> Result<Vec<StoredRow>, StoreError> {
         self.0.require_projection_tables().await?;
-        self.0.read(statement, values).await.map_err(store_error)
+        self.0.inner.lanes.read(statement, values).await
     }
 
     /// Runs a statement that returns a version. The transaction limits the wait for a record that a batch has locked.
@@ -80,10 +78,9 @@ impl<D: SqlDatabase> SqlProjections<D> {
         values: &[SqlValue<'_>],
     ) -> Result<Option<u64>, StoreError> {
         self.0.require_projection_tables().await?;
-        let mut transaction = self.0.begin_writing(Durability::Synced).await.map_err(store_error)?;
+        let mut transaction = self.0.inner.lanes.begin_writing(Durability::Synced).await?;
         let written = within::<D, _>(async {
-            let version =
-                fetch::<D>(&mut transaction, statement, values).await?.pop().map(|row| row.count(0));
+            let version = transaction.fetch(statement, values).await?.pop().map(|row| row.count(0));
             transaction.commit().await.map(|()| version)
         });
         let written = written.await;

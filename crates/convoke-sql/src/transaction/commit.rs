@@ -10,24 +10,23 @@ use convoke_core::backend::{
 };
 use sqlx::SqlSafeStr as _;
 use tracing::debug;
-use xxhash_rust::xxh3::xxh3_64;
 
+use super::{HandlerTransaction, TransactionStage, Transactions};
 use crate::{
-    Stores, claims,
-    connection::LaneConnection,
-    database::{Durability, IDLE_MAX, SqlDatabase, SqlValue, fetch},
-    deferred::defer,
-    error::{ErrorCause, LOCK_TIMEOUT, cause, code_of, store_error},
-    inbox,
-    lane::queue_deadline,
-    outbox_append::{Completed, append, complete_and_append},
-    shared_transaction::SharedTransactions,
-    statement::Statement,
-    transaction::{HandlerTransaction, TransactionStage},
+    base::{
+        error::{ErrorCause, LOCK_TIMEOUT, cause, code_of, store_error},
+        statement::Statement,
+    },
+    database::{Durability, IDLE_MAX, SqlDatabase, SqlValue},
+    pool::{connection::LaneConnection, lane::queue_deadline, shared_transaction::SharedTransactions},
+    records::{
+        claims::{self, StoredRecord},
+        deferred::defer,
+        inbox,
+        outbox_append::{Completed, append, complete_and_append},
+    },
 };
 
-/// Commits that add messages to the same slot wait for each other, so there are many slots.
-pub(crate) const SLOTS: u16 = 64;
 /// The time for which a commit without a record is remembered: longer than a call is repeated.
 const CALL_RETENTION: Duration = Duration::from_secs(120);
 
@@ -40,18 +39,6 @@ static REMEMBER_CALL: Statement = Statement::new(
     "INSERT INTO convoke_calls (call, keep_until) VALUES ($1, {now} + $2)
     ON CONFLICT (call) DO NOTHING RETURNING keep_until",
 );
-
-/// The end of an attempt to store the record that says that a handler is done.
-pub(crate) enum StoredRecord {
-    /// With the new version of a checkpoint.
-    Now(u64),
-    /// By an earlier call, with all that belongs to it.
-    Before,
-    /// Another run has the claim.
-    Fenced,
-    /// The checkpoint has another version.
-    Stale,
-}
 
 /// One attempt to write a commit.
 #[derive(Clone, Copy)]
@@ -75,8 +62,8 @@ enum Written {
     Rejected(SplitCommit),
 }
 
-impl<D: SqlDatabase> Stores<D> {
-    pub(crate) async fn commit_now(
+impl<D: SqlDatabase> Transactions<D> {
+    pub(crate) async fn commit(
         &self,
         outbox: &RelaySettings,
         commit: OutboxCommit<'_>,
@@ -84,7 +71,7 @@ impl<D: SqlDatabase> Stores<D> {
     ) -> Result<SplitCommit, StoreError> {
         let OutboxCommit { record, rows, writes } = commit;
         check_sizes(record, rows)?;
-        self.checked().await.map_err(store_error)?;
+        self.lanes.checked().await?;
         let handler = HandlerTransaction::find(writes, self)?;
         let stage = handler.map_or(TransactionStage::RolledBack, HandlerTransaction::take);
         let attempt = CommitAttempt {
@@ -93,7 +80,7 @@ impl<D: SqlDatabase> Stores<D> {
             slots: &slots,
             is_lost: matches!(stage, TransactionStage::Tried),
             is_slow: rows.len() > QUICK_ROWS_MAX,
-            defers: self.has_snapshots() && !rows.is_empty(),
+            defers: self.lanes.has_snapshots() && !rows.is_empty(),
         };
         // The server counts the time in which a large statement is built and sent as idle.
         let idle_max = IDLE_MAX + commit.extra_time() / 8;
@@ -110,7 +97,7 @@ impl<D: SqlDatabase> Stores<D> {
             }
             (TransactionStage::Ready(transaction), Some(handler)) => {
                 if D::ONE_WRITER {
-                    attempt.write_shared(transaction, &self.inner.shared_transactions).await
+                    attempt.write_shared(transaction, &self.shared).await
                 } else {
                     attempt.write_with_handler(transaction, handler, idle_max).await
                 }
@@ -141,7 +128,7 @@ impl<D: SqlDatabase> Stores<D> {
 
     async fn rests_on_lost_rows(&self, record: CompletionRecord<'_>) -> bool {
         let CompletionRecord::Claim { key, holder, .. } = record else { return false };
-        self.inner.shared_transactions.saw_lost_rows(key, holder.fence).await
+        self.shared.saw_lost_rows(key, holder.fence).await
     }
 
     /// Writes a commit in a transaction of the stores.
@@ -152,7 +139,7 @@ impl<D: SqlDatabase> Stores<D> {
     ) -> Result<Written, sqlx::Error> {
         let mut tries = 1;
         loop {
-            let mut transaction = self.inner.lanes.transactions.acquire(queue_deadline::<D>()).await?;
+            let mut transaction = self.lanes.transactions.acquire(queue_deadline::<D>()).await?;
             transaction.begin(D::begin(Durability::Synced, idle_max)).await?;
             let written = attempt.write(&mut transaction).await;
             match CommitAttempt::finish(&mut transaction, written).await {
@@ -170,7 +157,7 @@ impl<D: SqlDatabase> Stores<D> {
         deferred: Vec<(CommitReceipt, Vec<StagedRow>)>,
     ) -> Vec<(CommitReceipt, Vec<StagedRow>)> {
         let slots: Vec<_> = deferred.iter().map(|(receipt, _)| receipt.slot).collect();
-        let moved = self.move_deferred(outbox, &slots).await;
+        let moved = self.slots.move_deferred(outbox, &slots).await;
         let moved =
             moved.inspect_err(|error| debug!(%error, "failed to move deferred outbox rows; a sweep will"));
         moved.ok().filter(|moved| !moved.is_empty()).unwrap_or(deferred)
@@ -184,7 +171,7 @@ impl<D: SqlDatabase> Stores<D> {
     ) -> Result<SplitCommit, StoreError> {
         let mut stored = Vec::with_capacity(slots.len());
         for (slot, rows) in slots {
-            let [waiting, _] = self.slot_counts(&outbox.scope, slot).await?;
+            let [waiting, _] = self.slots.slot_counts(&outbox.scope, slot).await?;
             let relay = if waiting > 0 { RelayOwner::Take } else { RelayOwner::Others };
             stored.push((CommitReceipt { version: 0, slot, waiting, relay }, rows));
         }
@@ -333,25 +320,8 @@ async fn store_record<D: SqlDatabase>(
         }
         CompletionRecord::Alone { call, .. } => {
             let values = [SqlValue::Bytes(call.as_bytes()), SqlValue::millis(CALL_RETENTION)];
-            let is_new = !fetch::<D>(connection, &REMEMBER_CALL, &values).await?.is_empty();
+            let is_new = !connection.fetch(&REMEMBER_CALL, &values).await?.is_empty();
             Ok(if is_new { StoredRecord::Now(0) } else { StoredRecord::Before })
         }
     }
-}
-
-/// The slot of a commit that is not split, and of messages without a key.
-pub(crate) fn slot_of(commit: &OutboxCommit<'_>) -> u16 {
-    match commit.record {
-        CompletionRecord::Claim { key, .. } => {
-            hashed_slot(&commit.message_slot_key().unwrap_or_else(|| format!("{}\0{}", key.scope, key.key)))
-        }
-        CompletionRecord::Checkpoint { scope: text, .. } | CompletionRecord::Alone { slot_key: text, .. } => {
-            hashed_slot(text)
-        }
-    }
-}
-
-/// Every version must map a slot key to the same slot, or new messages would overtake stored ones.
-pub(crate) fn hashed_slot(slot_key: &str) -> u16 {
-    u16::try_from(xxh3_64(slot_key.as_bytes()) % u64::from(SLOTS)).unwrap_or_default()
 }

@@ -9,12 +9,11 @@ use convoke_core::{
     backend::{store::StoreError, sync::Mutex},
 };
 
+use super::Transactions;
 use crate::{
-    Stores,
-    connection::{LaneConnection, within},
-    database::{SqlDatabase, SqlValue},
-    error::store_error,
-    statement::Statement,
+    base::statement::Statement,
+    database::{SqlDatabase, SqlValue, within},
+    pool::connection::LaneConnection,
 };
 
 /// The number of a handler's first transactions whose sessions are identified, in case it has a `once` step.
@@ -43,7 +42,7 @@ impl WatchedHandlers {
     }
 }
 
-impl<D: SqlDatabase> Stores<D> {
+impl<D: SqlDatabase> Transactions<D> {
     /// Returns the session of a transaction that has just begun, if the handler may need it.
     pub(crate) async fn identify_session(
         &self,
@@ -51,7 +50,7 @@ impl<D: SqlDatabase> Stores<D> {
         cx: &Context,
         idle_max: Duration,
     ) -> Result<Option<i64>, sqlx::Error> {
-        let is_watched = self.inner.watched_handlers.watches_next(cx.handler());
+        let is_watched = self.watched_handlers.watches_next(cx.handler());
         let Some(identify) = is_watched.then(|| D::identify_session(idle_max)).flatten() else {
             return Ok(None);
         };
@@ -68,11 +67,10 @@ impl<D: SqlDatabase> Stores<D> {
         if D::ONE_WRITER {
             return Ok(None);
         }
-        self.inner.watched_handlers.0.lock().insert(cx.handler().into(), None);
+        self.watched_handlers.0.lock().insert(cx.handler().into(), None);
         match session {
             Some(session) => {
-                let rows =
-                    self.read(&LAST_STATEMENT, &[SqlValue::Number(session)]).await.map_err(store_error)?;
+                let rows = self.lanes.read(&LAST_STATEMENT, &[SqlValue::Number(session)]).await?;
                 Ok(rows.first().map(|row| row.number(0)))
             }
             // The retry is no attempt, and its session is identified.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use sqlx::{AssertSqlSafe, SqlSafeStr as _};
 
 use crate::{
+    base::statement::Statement,
     database::{SqlDatabase, SqlValue},
-    statement::Statement,
 };
 
 const CREATE_TABLE: &str = "CREATE TABLE IF NOT EXISTS convoke_migrations (

@@ -5,7 +5,7 @@ use tracing::info;
 use super::{Migration, list::MigrationList, script::Script};
 use crate::{
     database::{SqlDatabase, StoredRow},
-    migrate::lock_wait::{MIGRATION_TIMEOUT, take_lock},
+    stores::migrate::lock_wait::{MIGRATION_TIMEOUT, take_lock},
 };
 
 /// The milliseconds after which Postgres releases the lock of a node that froze during a migration.

@@ -3,7 +3,7 @@ use super::{
     Migration,
     split::{SqlStatement, split},
 };
-use crate::{Error, SqlDatabase};
+use crate::{base::error::Error, database::SqlDatabase};
 
 /// The first words of the statements that begin or end a transaction.
 const CONTROLS: [&str; 7] = ["BEGIN", "START", "COMMIT", "END", "ROLLBACK", "ABORT", "PREPARE TRANSACTION"];

@@ -10,10 +10,14 @@ use super::{
     pooler::{self, Pooling},
 };
 use crate::{
-    Config,
-    check::{Examined, Server, examine_tables},
-    database::SqlDatabase,
-    error::{NO_RESPONSE, code_of, unavailable},
+    base::{
+        config::Config,
+        error::{NO_RESPONSE, code_of, unavailable},
+    },
+    database::{
+        SqlDatabase,
+        check::{Examined, Server, examine_tables},
+    },
 };
 
 const ABOUT: &str = Postgres::LABEL;

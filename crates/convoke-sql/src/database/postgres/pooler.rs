@@ -4,7 +4,7 @@
 use sqlx::{AssertSqlSafe, PgConnection, raw_sql};
 use uuid::Uuid;
 
-use crate::error::code_of;
+use crate::base::error::code_of;
 
 /// How often the test is repeated. On a busy pooler, a connection may get the same session twice by chance.
 const ROUNDS: usize = 4;

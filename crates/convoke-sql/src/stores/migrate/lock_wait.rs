@@ -8,8 +8,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tracing::warn;
 
 use crate::{
-    database::SqlDatabase,
-    error::{LOCK_TIMEOUT, code_of, no_response},
+    base::error::{LOCK_TIMEOUT, code_of},
+    database::{SqlDatabase, no_response},
 };
 
 /// The longest time that one migration may take, including the wait for another node that is applying it.

@@ -16,12 +16,13 @@ use uuid::Uuid;
 
 use super::{REPLACE, history::insert_events, key_values, number, session::CleanSession};
 use crate::{
-    Stores,
-    connection::{LaneConnection, within},
-    database::{SqlDatabase, SqlValue, StoredRow, fetch, millis},
-    error::{ErrorCause, cause, store_error},
-    lane::queue_deadline,
-    statement::Statement,
+    base::{
+        error::{ErrorCause, cause, store_error},
+        statement::Statement,
+    },
+    database::{SqlDatabase, SqlValue, StoredRow, millis, within},
+    pool::{connection::LaneConnection, lane::queue_deadline},
+    stores::Stores,
     transaction::{HandlerTransaction, TransactionStage},
 };
 
@@ -81,7 +82,7 @@ impl<D: SqlDatabase> SqlBatch<D> {
         let is_single = state.changing_sessions.lock().contains(key);
         connection.begin(D::begin_batch(idle_max)).await.map_err(store_error)?;
         let tag = lock(&mut connection, key, version).await?;
-        let transaction = HandlerTransaction::lending(stores, connection);
+        let transaction = HandlerTransaction::lending(&stores.inner.transactions, connection);
         Ok(Self {
             stores: stores.clone(),
             transaction,
@@ -153,7 +154,7 @@ impl<D: SqlDatabase> SqlBatch<D> {
     ) -> Result<Option<u64>, sqlx::Error> {
         let [scope, name] = key_values(&self.key);
         let values = [scope, name, SqlValue::Text(record), number(self.version)];
-        let Some(replaced) = within::<D, _>(fetch::<D>(connection, &REPLACE, &values)).await?.pop() else {
+        let Some(replaced) = within::<D, _>(connection.fetch(&REPLACE, &values)).await?.pop() else {
             return Ok(None);
         };
         within::<D, _>(connection.commit()).await.map(|()| Some(replaced.count(0)))
@@ -247,11 +248,11 @@ async fn acquire<D: SqlDatabase>(stores: &Stores<D>) -> Result<LaneConnection<D>
     }
     let by = queue_deadline::<D>();
     let turns = if D::ONE_WRITER {
-        lane.wait(by, inner.handler_turns.take_for_batch()).await?
+        lane.wait(by, inner.transactions.handler_turns.take_for_batch()).await?
     } else {
         [None, None, None]
     };
-    inner.shared_transactions.end_parked();
+    inner.transactions.shared.end_parked();
     let mut connection = lane.acquire(by).await?;
     connection.handler_turns = turns;
     connection.schema = inner.server.get().and_then(|server| server.schema.clone());
@@ -266,7 +267,7 @@ async fn lock<D: SqlDatabase>(
 ) -> Result<String, StoreError> {
     let ([scope, name], by, mut backoff) = (key_values(key), queue_deadline::<D>(), LOCK_BACKOFF);
     while Instant::now() < by {
-        let found = within::<D, _>(fetch::<D>(connection, &LOCK, &[scope, name, number(version)])).await;
+        let found = within::<D, _>(connection.fetch(&LOCK, &[scope, name, number(version)])).await;
         let found = connection.noted(found).map_err(store_error)?.pop();
         let mut record =
             found.filter(|record| record.count(0) == version).ok_or_else(StoreError::conflict)?;

@@ -13,10 +13,9 @@ use serde_json::json;
 
 use super::{SqlProjections, number};
 use crate::{
-    connection::{LaneConnection, within},
-    database::{Durability, SqlDatabase, SqlValue, StoredRow, fetch, millis},
-    error::store_error,
-    statement::Statement,
+    base::{error::store_error, statement::Statement},
+    database::{Durability, SqlDatabase, SqlValue, StoredRow, millis, within},
+    pool::connection::LaneConnection,
 };
 
 /// One statement reads or writes no further event after this many bytes.
@@ -104,10 +103,10 @@ impl<D: SqlDatabase> SqlProjections<D> {
 
     pub(super) async fn append_events(&self, scope: &str, events: &[KeptEvent]) -> Result<(), StoreError> {
         self.0.require_projection_tables().await?;
-        let mut transaction = self.0.begin_writing(Durability::Synced).await.map_err(store_error)?;
+        let mut transaction = self.0.inner.lanes.begin_writing(Durability::Synced).await?;
         let appended = async {
             let values = [SqlValue::Text(scope), SqlValue::count(events.len())];
-            let reserved = within::<D, _>(fetch::<D>(&mut transaction, &RESERVE, &values)).await?;
+            let reserved = within::<D, _>(transaction.fetch(&RESERVE, &values)).await?;
             let before = reserved.first().ok_or(sqlx::Error::RowNotFound)?.count(0);
             insert_events(&mut transaction, scope, events, Some(before + 1)).await?;
             within::<D, _>(transaction.commit()).await
@@ -149,7 +148,7 @@ pub(super) async fn insert_events<D: SqlDatabase>(
         }
         let lists = serde_json::Value::from(lists).to_string();
         let values = [SqlValue::Text(scope), SqlValue::Bytes(&packed), SqlValue::Text(&lists)];
-        within::<D, _>(fetch::<D>(connection, &INSERT, &values)).await?;
+        within::<D, _>(connection.fetch(&INSERT, &values)).await?;
     }
     Ok(())
 }

@@ -3,8 +3,8 @@
 //! Nothing is reset, because Postgres cannot list the custom variables that the pool's hooks have set. A projection whose
 //! handlers leave something gets a transaction for each event instead.
 use crate::{
-    connection::LaneConnection,
     database::{SqlDatabase, StoredRow},
+    pool::connection::LaneConnection,
 };
 
 use super::batch::execute;

@@ -4,11 +4,9 @@ use sqlx::{AssertSqlSafe, Pool, SqlSafeStr as _};
 use tokio::time::timeout;
 
 use crate::{
-    Error, Stores,
-    check::CHECKS_TIMEOUT,
-    database::SqlDatabase,
-    error::{no_response, store_error},
-    statement::Statement,
+    base::{error::Error, statement::Statement},
+    database::{SqlDatabase, check::CHECKS_TIMEOUT, no_response},
+    stores::Stores,
 };
 
 /// The version of the tables that this library reads and writes.
@@ -35,7 +33,7 @@ impl<D: SqlDatabase> Stores<D> {
     pub(crate) async fn require_projection_tables(&self) -> Result<(), StoreError> {
         let has_tables = &self.inner.projections.has_tables;
         if has_tables.get().is_none() {
-            let stored = self.read(&STORED_VERSION, &[]).await.map_err(store_error)?;
+            let stored = self.inner.lanes.read(&STORED_VERSION, &[]).await?;
             if let Some(problem) = problem::<D>(stored.first().map(|row| row.number(0))) {
                 return Err(StoreError::refused(problem));
             }

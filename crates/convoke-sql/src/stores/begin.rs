@@ -1,0 +1,55 @@
+//! The ways in which a handler gets a [`Tx`]: from the stores, as its argument, or as that of a workflow step.
+use std::any::Any;
+
+use convoke_core::{
+    Context, Extract, Fault,
+    backend::store::{StoreError, StoreErrorKind},
+    request::StepTransaction,
+    wiring::{Need, Wiring},
+};
+
+use super::Stores;
+use crate::{database::SqlDatabase, transaction::Tx};
+
+impl<D: SqlDatabase> Stores<D> {
+    /// Starts a transaction that commits with the running handler's outcome. Use it in code that the handler
+    /// calls.
+    ///
+    /// Each attempt can start one transaction, and must drop it before the handler returns.
+    ///
+    /// # Errors
+    /// Returns `Unavailable` if the database is unreachable or read-only, or if no connection becomes free in time. Pass that
+    /// error on with `?`: it does not use up an attempt. Returns `Refused` if the handler is a `view`, which cannot write.
+    pub async fn begin(&self, cx: &Context) -> Result<Tx<D>, StoreError> {
+        self.inner.transactions.begin(cx).await
+    }
+}
+
+impl<D: SqlDatabase> Extract for Tx<D> {
+    type Prepared = Stores<D>;
+
+    fn prepare(wiring: &mut Wiring<'_>, need: Need) -> Option<Stores<D>> {
+        wiring.get(need)
+    }
+
+    async fn extract(stores: &Stores<D>, cx: &Context) -> Result<Self, Fault> {
+        stores.begin(cx).await.map_err(argument_fault)
+    }
+}
+
+/// The fault of a handler whose transaction argument could not begin.
+pub(crate) fn argument_fault(error: StoreError) -> Fault {
+    if error.kind() == StoreErrorKind::Unavailable { Fault::unstarted(error) } else { Fault::new(error) }
+}
+
+impl<D: SqlDatabase> StepTransaction for Tx<D> {
+    async fn begin(store: Option<&(dyn Any + Send + Sync)>, cx: &Context) -> Result<Self, StoreError> {
+        match store.and_then(|store| store.downcast_ref::<Stores<D>>()) {
+            Some(stores) => stores.begin(cx).await,
+            None => Err(StoreError::refused(format!(
+                "a step with a `Tx` needs the stores on {}: pass them to `.stores(..)`",
+                D::LABEL
+            ))),
+        }
+    }
+}
