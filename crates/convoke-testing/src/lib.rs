@@ -17,6 +17,7 @@
 //! - [`eventually`](fn@eventually) waits for a condition instead of sleeping.
 
 mod app;
+mod backend_tools;
 mod elections;
 mod eventually;
 mod faults;

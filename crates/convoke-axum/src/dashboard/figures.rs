@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::{
     history::{HandlerCounts, NodeHistory},
-    letters::DeadLetterGroup,
+    letter_summary::DeadLetterGroup,
 };
 
 /// A handler whose oldest message is older than this is listed with those in trouble, however idle it looks.

@@ -1,3 +1,6 @@
+//! Counts a service's dead letters by handler and cause.
+mod cause;
+
 use std::{
     collections::{BTreeSet, HashMap},
     time::{Duration, UNIX_EPOCH},
@@ -11,17 +14,17 @@ use convoke_core::{
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::cause::cause;
-use crate::dashboard::status::named;
+use super::names::named;
+use cause::cause;
 
-/// The letters that one look counts. Beyond them the page says "more than".
+/// The most dead letters that are counted. Beyond that, the page shows "more than".
 const LETTERS_MAX: usize = 2000;
-/// Letters with their contents that are in memory at once.
+/// The most dead letters whose payloads are in memory at once.
 const PAGE: usize = 100;
-/// The longest time that a look takes.
+/// The longest time that counting may take.
 const LOOK_WITHIN: Duration = Duration::from_secs(10);
 
-/// The reason for which letters belong together.
+/// What the dead letters of a group have in common.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) struct DeadLetterCause {
     pub(super) handler: String,
@@ -37,17 +40,17 @@ impl DeadLetterCause {
     }
 }
 
-/// Dead letters of one handler and one cause. It has no text of an error.
+/// Dead letters of one handler and one cause. It contains no error text.
 #[derive(Debug, Clone, Serialize)]
-pub(in crate::dashboard) struct DeadLetterGroup {
-    pub(in crate::dashboard) handler: String,
-    pub(in crate::dashboard) message: String,
-    pub(in crate::dashboard) count: u64,
+pub(super) struct DeadLetterGroup {
+    pub(super) handler: String,
+    pub(super) message: String,
+    pub(super) count: u64,
     /// The numbers of the first letter and of the last one.
     first: u64,
     last: u64,
     since_unix_ms: u64,
-    /// The nodes on which the handler gave up, as a text.
+    /// The nodes on which the handler failed, for display.
     on: String,
     /// True if the handler runs on every node, so that its dead letters can be replayed on another one.
     per_node: bool,
@@ -57,25 +60,25 @@ pub(in crate::dashboard) struct DeadLetterGroup {
 
 /// The dead letters of a service, as they were found.
 #[derive(Debug, Clone, Default)]
-pub(in crate::dashboard) struct DeadLetterSummary {
+pub(super) struct DeadLetterSummary {
     /// The oldest first.
-    pub(in crate::dashboard) groups: Vec<DeadLetterGroup>,
+    pub(super) groups: Vec<DeadLetterGroup>,
     /// The letters of all groups.
-    pub(in crate::dashboard) count: u64,
+    pub(super) count: u64,
     /// True if there are more.
-    pub(in crate::dashboard) more: bool,
+    pub(super) more: bool,
 }
 
 impl DeadLetterSummary {
-    /// Reads the letters of the service, page by page, as far as it counts them.
-    pub(in crate::dashboard) async fn read(mediator: &Mediator) -> Result<Self, TransportError> {
+    /// Reads the service's dead letters page by page, up to [`LETTERS_MAX`].
+    pub(super) async fn read(mediator: &Mediator) -> Result<Self, TransportError> {
         let Some(letters) = mediator.dead_letters() else { return Ok(Self::default()) };
         let filter = DeadLetterFilter::all().service(mediator.service());
-        let (by, mut board, mut after) = (Instant::now() + LOOK_WITHIN, Self::default(), 0);
+        let (by, mut summary, mut after) = (Instant::now() + LOOK_WITHIN, Self::default(), 0);
         let mut groups: HashMap<DeadLetterCause, DeadLetterGroup> = HashMap::new();
         loop {
             let page = letters.list(&filter, after, PAGE, by).await?;
-            board.count += page.letters.len() as u64;
+            summary.count += page.letters.len() as u64;
             for letter in &page.letters {
                 let reason = DeadLetterCause::of(letter);
                 groups
@@ -85,18 +88,17 @@ impl DeadLetterSummary {
             }
             let Some(next) = page.next else { break };
             after = next;
-            board.more = board.count >= LETTERS_MAX as u64;
-            if board.more {
+            summary.more = summary.count >= LETTERS_MAX as u64;
+            if summary.more {
                 break;
             }
         }
-        board.groups = groups.into_values().collect();
-        board.groups.sort_by_key(|group| group.first);
-        board
-            .groups
-            .iter_mut()
-            .for_each(|group| group.on = named("nodes", group.nodes.iter().map(String::as_str)));
-        Ok(board)
+        summary.groups = groups.into_values().collect();
+        summary.groups.sort_by_key(|group| group.first);
+        for group in &mut summary.groups {
+            group.on = named("nodes", group.nodes.iter().map(String::as_str));
+        }
+        Ok(summary)
     }
 }
 

@@ -1,7 +1,4 @@
 //! The routes at which dead letters are shown, replayed and dropped. All of them need the token.
-mod board;
-mod cause;
-
 use std::{sync::Arc, time::Duration};
 
 use axum::{
@@ -20,11 +17,8 @@ use serde_json::Value;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::{hidden::HiddenFields, live::LiveFeed};
+use super::{hidden::HiddenFields, letter_summary::DeadLetterCause, live::LiveFeed};
 use crate::ProblemDetails;
-
-use board::DeadLetterCause;
-pub(super) use board::{DeadLetterGroup, DeadLetterSummary};
 
 /// The letters of a group that are shown.
 const SHOWN_MAX: usize = 10;

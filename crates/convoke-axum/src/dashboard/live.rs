@@ -28,7 +28,7 @@ use tracing::warn;
 use super::{
     figures::NodeHistories,
     history::NodeHistory,
-    letters::DeadLetterSummary,
+    letter_summary::DeadLetterSummary,
     projections::{ProjectionFigures, read_projections},
     update::ServiceUpdate,
 };

@@ -6,7 +6,8 @@ use tokio::time::Instant;
 
 use super::{
     figures::{HandlerFigures, NodeHistories},
-    letters::DeadLetterSummary,
+    letter_summary::DeadLetterSummary,
+    names::named,
 };
 
 /// One sentence that says whether somebody must act, and what to do.
@@ -176,12 +177,6 @@ fn stopping(nodes: &NodeHistories) -> Option<ServiceStatus> {
     );
     let answer = ServiceStatus::new(text, "Messages in flight will finish. No new messages are accepted.");
     (!stopping.is_empty()).then_some(answer)
-}
-
-/// Up to two names, or the number of these things.
-pub(super) fn named<'a>(things: &str, names: impl ExactSizeIterator<Item = &'a str>) -> String {
-    let count = names.len();
-    if count > 2 { format!("{count} {things}") } else { names.collect::<Vec<_>>().join(" and ") }
 }
 
 fn verb(count: usize, one: &'static str, many: &'static str) -> &'static str {

@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::{
     figures::{HandlerFigures, NodeHistories, ServiceFigures},
     flow::TrafficFlow,
-    letters::{DeadLetterGroup, DeadLetterSummary},
+    letter_summary::{DeadLetterGroup, DeadLetterSummary},
     projections::ProjectionFigures,
     status::ServiceStatus,
 };

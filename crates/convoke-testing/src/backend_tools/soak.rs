@@ -1,4 +1,4 @@
-//! Long forms of tests, for those who ask.
+//! The environment variables that make tests run longer.
 
 /// Returns `true` if `CONVOKE_SOAK=1` requests the long versions of tests.
 #[must_use]
