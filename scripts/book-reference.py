@@ -245,7 +245,7 @@ ERROR_KINDS = {
     "convoke::job::JobErrorKind": "convoke-core/src/workflow/job/error.rs",
     "convoke::nats::ErrorKind": "convoke-nats/src/base/error.rs",
     "convoke::redis::ErrorKind": "convoke-redis/src/error.rs",
-    "convoke::sql::ErrorKind": "convoke-sql/src/error.rs",
+    "convoke::sql::ErrorKind": "convoke-sql/src/base/error.rs",
     "convoke::http::ServeErrorKind": "convoke-axum/src/serve/error.rs",
     "convoke::cluster::ErrorKind": "convoke-cluster/src/error.rs",
 }
@@ -303,7 +303,7 @@ def commands(enum: str, text: str) -> dict[str, list[str]]:
 
 
 def cli() -> Iterator[str]:
-    text = source("crates/convoke-cli/src/cli.rs", "crates/convoke-cli/src/cli/*.rs", "crates/convoke-cli/src/database.rs")
+    text = source("crates/convoke-cli/src/cli.rs", "crates/convoke-cli/src/cli/*.rs")
     code: dict[str, list[str]] = {}
     nested = set(re.findall(r"^ {8}#\[command\(subcommand\)\]\s+\w+: (\w+)", text, re.MULTILINE))
     for enum in set(re.findall(r"Subcommand\)\]\n(?:#.*\n)*\S* ?enum (\w+)", text)) - nested:

@@ -1,12 +1,14 @@
 //! The command line.
 mod command_line;
-mod dead;
-mod describe;
+pub(crate) mod database;
+pub(crate) mod dead;
+pub(crate) mod describe;
 mod group;
 mod jobs;
 mod messages;
 mod migrate;
 mod projection;
+mod store;
 
 use std::{num::NonZeroU32, path::PathBuf, sync::LazyLock};
 
@@ -23,8 +25,10 @@ pub(crate) use jobs::{EnqueueFlags, JobFlags, JobListFlags, JobsCommand, Schedul
 pub use messages::{MessageFlags, TIMEOUT_MAX, TailFlags};
 pub(crate) use migrate::MigrateFlags;
 pub(crate) use projection::{ProjectionCommand, ProjectionFlags};
+pub(crate) use store::StoreCommand;
 
-use crate::{CommandFailure, database::DatabaseFlag};
+use crate::CommandFailure;
+use database::DatabaseFlag;
 
 static VERSION: LazyLock<String> =
     LazyLock::new(|| format!("{} (storage format {STORAGE_FORMAT})", env!("CARGO_PKG_VERSION")));

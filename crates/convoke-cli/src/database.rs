@@ -1,7 +1,6 @@
 //! Access to a service's Postgres or SQLite stores.
 use std::{sync::Arc, time::Duration};
 
-use clap::Args;
 use convoke_core::{
     Profile,
     backend::{
@@ -15,18 +14,11 @@ use convoke_sql::{
     sqlx::{Pool, Postgres, Sqlite, pool::PoolOptions},
 };
 
+pub use crate::cli::database::DatabaseFlag;
 use crate::{CommandFailure, cli::SqlDialect, settings::Settings};
 
 /// The longest time that the database may take to let us in.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The flag that selects a service's Postgres or SQLite database.
-#[derive(Debug, Clone, Default, Args)]
-pub struct DatabaseFlag {
-    /// The service's database: `postgres://..` or `sqlite:orders.db`.
-    #[arg(long, value_name = "URL", env = "CONVOKE_DATABASE", hide_env_values = true)]
-    pub database: Option<String>,
-}
 
 impl DatabaseFlag {
     /// Returns the flag's URL, or else the one that a node would use.

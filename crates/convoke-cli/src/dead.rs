@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use convoke_core::{
     backend::transport::{TransportError, TransportErrorKind},
-    dead_letter::{DEAD_LETTER_PAGE_MAX, DeadLetterFilter, DeadLetters as _},
+    dead_letter::{DEAD_LETTER_PAGE_MAX, DeadLetters as _},
 };
 use convoke_nats::{DeadLetters, Transport};
 use tokio::time::Instant;
 
+pub use crate::cli::dead::LetterSelection;
 pub use bulk::{discard, replay, replay_on};
 pub use shown::{ShownLetter, ShownPage};
 
@@ -79,15 +80,6 @@ impl DeadLetterDesk {
         };
         letter.as_ref().map(ShownLetter::with_payload).ok_or_else(none)
     }
-}
-
-/// The dead letters that a bulk command applies to.
-#[derive(Debug, Clone)]
-pub enum LetterSelection {
-    /// The dead letters with these numbers.
-    Numbers(Vec<u64>),
-    /// The dead letters that match the filter when the command starts.
-    Matching(DeadLetterFilter),
 }
 
 fn soon() -> Instant {

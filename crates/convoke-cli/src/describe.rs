@@ -7,12 +7,12 @@ use std::{
     time::Duration,
 };
 
-use clap::ValueEnum;
 use convoke_core::{backend::text, description::Description};
 use convoke_nats::Layout;
 use serde::Serialize;
 use tokio::{io::AsyncReadExt as _, process::Command, time::timeout};
 
+pub use crate::cli::describe::DescriptionFormat;
 use crate::{CommandFailure, cli::DescriptionSource};
 
 #[doc(hidden)]
@@ -22,18 +22,6 @@ pub use crate::old_names::describe::*;
 pub const DESCRIPTION_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// How long a service's program may take to describe itself.
 const PROGRAM_WAIT: Duration = Duration::from_secs(10);
-
-/// The output format of a description.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
-pub enum DescriptionFormat {
-    /// Handlers, subjects, streams and consumers; as a table or as JSON.
-    #[default]
-    Convoke,
-    /// AsyncAPI 3.1 as JSON, for clients in other languages.
-    Asyncapi,
-    /// The `permissions` block for the nodes' user in the `nats-server` configuration.
-    NatsPermissions,
-}
 
 /// A service's description and its NATS resources.
 #[derive(Debug, Clone, Serialize)]

@@ -46,42 +46,18 @@ mod table;
 pub mod tail;
 pub mod way;
 
-use std::{num::NonZeroU64, process::ExitCode};
+use std::num::NonZeroU64;
 
 use cli::{
     Action, Cli, CommandLine, ContractsCommand, DeadCommand, ExtraCommand, OutboxCommand, Run, SqlCommand,
     TailFlags,
 };
-pub use failure::CommandFailure;
+pub use failure::{CommandFailure, Exit};
 #[doc(hidden)]
 #[expect(deprecated, reason = "re-exports the deprecated name")]
 pub use old_names::Failure;
 use print::Printer;
 use settings::Settings;
-
-/// The exit code of a command.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Exit {
-    /// Success: 0.
-    Fine,
-    /// The command failed, or a check found a problem: 1.
-    Failed,
-    /// A usage error: 2.
-    Usage,
-    /// Ctrl-C stopped the command: 130.
-    Interrupted,
-}
-
-impl From<Exit> for ExitCode {
-    fn from(exit: Exit) -> Self {
-        Self::from(match exit {
-            Exit::Fine => 0,
-            Exit::Failed => 1,
-            Exit::Usage => 2,
-            Exit::Interrupted => 130,
-        })
-    }
-}
 
 /// Runs any command of the program, and prints its result.
 pub async fn run_command_line(line: CommandLine) -> Exit {

@@ -1,36 +1,16 @@
 //! Pairs a service's store with its broker.
-use clap::Subcommand;
 use convoke_core::{Stores, backend::pairing::adopt, in_process::InProcess};
 use serde_json::json;
 
 use crate::{
     CommandFailure, Exit,
-    database::{self, DatabaseFlag},
-    outbox,
+    cli::StoreCommand,
+    database, outbox,
     print::{Printer, wrapped},
     settings::{self, Settings},
 };
 
 const WIDTH: usize = 80;
-
-/// What to do with a store.
-#[derive(Debug, Subcommand)]
-pub(crate) enum StoreCommand {
-    /// Confirms that a service's store and this NATS belong together, after one of them was replaced or lost its data.
-    ///
-    /// The store is the database if one is given, or else Redis, or else NATS itself. It fails while a node of the previous
-    /// pairing is running.
-    Adopt {
-        /// The service that uses the store.
-        #[arg(long, value_name = "NAME")]
-        service: String,
-        #[command(flatten)]
-        database: DatabaseFlag,
-        /// Confirms that the service runs without NATS from now on.
-        #[arg(long)]
-        without_broker: bool,
-    },
-}
 
 pub(crate) async fn run(
     StoreCommand::Adopt { service, database, without_broker }: &StoreCommand,

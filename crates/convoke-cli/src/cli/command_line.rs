@@ -3,9 +3,8 @@ use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parse
 
 use super::{
     BulkFlags, Cli, DeadCommand, EnqueueFlags, Global, GroupCommand, JobsCommand, MigrateFlags,
-    ProjectionCommand, Run, ScheduleCommand,
+    ProjectionCommand, Run, ScheduleCommand, StoreCommand,
 };
-use crate::store::StoreCommand;
 
 /// The id of `dead replay --on`.
 const ON: &str = "on";

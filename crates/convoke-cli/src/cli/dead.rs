@@ -7,7 +7,7 @@ use convoke_core::{
     dead_letter::{DEAD_LETTER_PAGE_MAX, DeadLetterFilter},
 };
 
-use crate::{CommandFailure, dead::LetterSelection};
+use crate::CommandFailure;
 
 /// The subcommands of `dead`.
 #[derive(Debug, Subcommand)]
@@ -33,7 +33,7 @@ pub enum DeadCommand {
 }
 
 impl DeadCommand {
-    /// What a bulk command is done to; all letters for the others.
+    /// Returns the selection of a bulk command, and all dead letters for any other command.
     pub(crate) fn which(&self) -> Result<LetterSelection, CommandFailure> {
         match self {
             Self::Replay(flags) | Self::Drop(flags) => flags.which(),
@@ -94,6 +94,15 @@ pub struct BulkFlags {
     /// Confirms that you mean all dead letters in the namespace, if you give no number or filter.
     #[arg(long)]
     pub yes: bool,
+}
+
+/// The dead letters that a bulk command applies to.
+#[derive(Debug, Clone)]
+pub enum LetterSelection {
+    /// The dead letters with these numbers.
+    Numbers(Vec<u64>),
+    /// The dead letters that match the filter when the command starts.
+    Matching(DeadLetterFilter),
 }
 
 fn age(text: &str) -> Result<Duration, String> {

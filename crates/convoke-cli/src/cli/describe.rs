@@ -1,9 +1,7 @@
 //! The flags of `describe` and `contracts`.
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
-
-use crate::describe::DescriptionFormat;
+use clap::{Args, Subcommand, ValueEnum};
 
 /// The service that is described.
 #[derive(Debug, Clone, Default, Args)]
@@ -28,6 +26,18 @@ pub struct DescribeFlags {
     /// The format. AsyncAPI 3.1 is always JSON, regardless of `--output`.
     #[arg(long, value_enum, default_value_t)]
     pub format: DescriptionFormat,
+}
+
+/// The output format of a description.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
+pub enum DescriptionFormat {
+    /// Handlers, subjects, streams and consumers; as a table or as JSON.
+    #[default]
+    Convoke,
+    /// AsyncAPI 3.1 as JSON, for clients in other languages.
+    Asyncapi,
+    /// The `permissions` block for the nodes' user in the `nats-server` configuration.
+    NatsPermissions,
 }
 
 /// The subcommands of `contracts`.

@@ -1,7 +1,7 @@
 //! The flags of `convoke projection`.
 use clap::{Args, Subcommand};
 
-use crate::database::DatabaseFlag;
+use super::database::DatabaseFlag;
 
 /// What to do with projections.
 #[derive(Debug, Subcommand)]
