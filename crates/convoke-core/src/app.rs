@@ -32,8 +32,9 @@ use crate::{
     in_process::InProcess,
     message::{Event, envelope::Headers, start_error::Error},
     runtime::{
+        lifecycle::Node,
         live::LiveListeners,
-        node::{HealthCheck, Node},
+        node::HealthCheck,
         projection::KeptType,
         singleton::{Singleton, SingletonTask},
     },

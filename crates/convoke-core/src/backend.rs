@@ -20,3 +20,6 @@ pub mod trace;
 pub mod transport;
 
 pub use crate::base::{address, backoff, duration, size, sync, telemetry, text};
+// For Convoke's own backends. Not part of the API.
+#[doc(hidden)]
+pub use crate::base::recent_problems::{RecentProblems, Shown};

@@ -4,6 +4,7 @@ pub mod backoff;
 pub(crate) mod clock;
 pub mod duration;
 pub(crate) mod log_limit;
+pub(crate) mod recent_problems;
 pub(crate) mod sharded;
 pub mod size;
 pub mod sync;

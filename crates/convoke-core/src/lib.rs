@@ -50,8 +50,8 @@ pub use message::{
 pub use old_names::*;
 pub use runtime::{
     context::Context,
+    lifecycle::Node,
     mediator::Mediator,
-    node::Node,
     report,
     singleton::{Singleton, SingletonContext},
 };
@@ -91,8 +91,10 @@ pub mod health {
     pub use crate::{
         config::finding::{Finding, Severity},
         runtime::{
-            node::{ClusterHealth, Dependency, Health, StopNotice},
+            health::{ClusterHealth, Health},
+            lifecycle::StopNotice,
             outbox::OutboxLag,
+            problems::Dependency,
             singleton_state::{SingletonHealth, SingletonState},
         },
     };

@@ -29,15 +29,16 @@ use crate::{
         dispatch::{EndpointServer, HandlerEndpoint, HandlerInfo},
         fresh::FreshViews,
         leading::NodeLeadership,
+        lifecycle::Node,
         limits::ExclusiveKeys,
         live::LiveListeners,
         mediator::RetryBudget,
-        metrics::{self, CallMetrics},
-        node::{FailingHandlers, HealthCheck, LastFine, Node, NodeBacklogs, NodeInner, StreamGaps},
+        metrics::CallMetrics,
+        node::{FailingHandlers, HealthCheck, LastFine, NodeActivity, NodeBacklogs, NodeInner, StreamGaps},
         outbox::OutboxRelay,
         pairing::PairingGuard,
         projection::{KeptType, Projections},
-        report::NodeActivity,
+        report::register_metrics,
         shared::NodeShared,
         singleton::{self, SingletonTask},
     },
@@ -124,16 +125,9 @@ impl Built {
         nowhere_to_park(&registered, &*transport)?;
         let mut shared = shared(identity, config, transport, stores, self.tenant_header.clone());
         let writes = shared.relay.as_ref().is_some_and(OutboxRelay::takes_writes);
-        let endpoint = |(place, handler)| {
-            Arc::new(HandlerEndpoint::new(
-                &shared.identity.node,
-                place,
-                handler,
-                &wraps,
-                &shared.config,
-                writes,
-            ))
-        };
+        let (id, config) = (&shared.identity.node, &shared.config);
+        let endpoint =
+            |(place, handler)| Arc::new(HandlerEndpoint::new(id, place, handler, &wraps, config, writes));
         let endpoints: Vec<_> = registered.into_iter().enumerate().map(endpoint).collect();
         let activity = NodeActivity::of(endpoints.clone());
         let projections = Projections::new(&shared, &endpoints, self.kept, self.tenant_header.clone());
@@ -158,6 +152,10 @@ impl Built {
             announced: watch::Sender::new(false),
             drained: AtomicBool::new(false),
             forwarded: OnceLock::new(),
+            leases: Leases::new(shared.stores.idempotency.clone(), shared.config.lease),
+            exclusive_keys: ExclusiveKeys::default(),
+            failing: FailingHandlers(shared.problems.clone()),
+            gaps: StreamGaps(shared.problems.clone()),
             shared,
             fresh_views,
             projections,
@@ -165,12 +163,10 @@ impl Built {
             needs_stores,
             health_checks,
             last_fine: LastFine::default(),
-            failing: FailingHandlers::default(),
-            gaps: StreamGaps::default(),
             backlogs: NodeBacklogs::default(),
         });
         let pairing = check_stores(&inner).await.inspect_err(|_| inner.transport.abandon())?;
-        metrics::register_metrics(&inner);
+        register_metrics(&inner);
         inner.transport.inspected_by(NodeInspector::new(&inner));
         let forwarded = inner.forwarded.get_or_init(|| ForwardedAnswer::requests(&inner));
         // From here on a failure drops the node, and with it whatever was joined so far.
@@ -182,9 +178,9 @@ impl Built {
         if let Some(leading) = &inner.leading {
             inner.transport.serve_node(Arc::new(ForwardedAnswer(inner.clone()))).await?;
             leading.start(&inner.shared, forwarded.clone())?;
-            node.own_singletons(singleton::start(&inner, singletons));
+            node.singletons = singleton::start(&inner, singletons);
         }
-        node.own_schedules(schedule::send_ticks(&inner, scheduled));
+        node.schedules = schedule::send_ticks(&inner, scheduled);
         Ok(node)
     }
 }
@@ -198,7 +194,6 @@ fn shared(
 ) -> NodeShared {
     NodeShared {
         relay: stores.outbox.clone().map(|outbox| OutboxRelay::new(outbox, &identity, &config)),
-        leases: Leases::new(stores.idempotency.clone(), config.lease),
         identity,
         config,
         transport,
@@ -207,7 +202,7 @@ fn shared(
         tenant_header,
         outage_lines: OutageLines::default(),
         newer_records: NewerRecords::default(),
-        exclusive_keys: ExclusiveKeys::default(),
+        problems: Arc::default(),
         stopping: watch::Sender::new(false),
     }
 }
@@ -225,7 +220,8 @@ fn pairing(
     let shares_work =
         consumers.iter().any(|one| matches!(one.0, Subscription::Jobs | Subscription::Group(_)))
             || projections.iter().next().is_some();
-    PairingSides::new(&node.identity, &node.stores, &*node.transport, shares_work).map(PairingGuard::new)
+    let sides = PairingSides::new(&node.identity, &node.stores, &*node.transport, shares_work)?;
+    Some(PairingGuard::new(sides, node.problems.clone()))
 }
 
 /// Returns the task that keeps the pairing. The pairing comes last, so that a node which fails anyway changes none.

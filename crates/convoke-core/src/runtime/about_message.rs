@@ -1,7 +1,7 @@
 use tracing::Span;
 use uuid::Uuid;
 
-use crate::{backend::trace, message::envelope::Envelope, runtime::context::Context};
+use crate::{backend::trace, message::envelope::Envelope};
 
 /// The message that log lines outside its handler's run are about. The run itself has the span `handle`.
 pub(crate) struct AboutMessage<'a> {
@@ -21,13 +21,5 @@ impl AboutMessage<'_> {
         // Of the level `error`, so that a filter by level keeps it with every line.
         let span: Span = tracing::error_span!("message", node, message = name, handler, %id);
         span.in_scope(line);
-    }
-}
-
-impl Context {
-    /// Writes a line about this message outside its handler's run.
-    pub(crate) fn log(&self, line: impl FnOnce()) {
-        let (node, name, handler) = (self.node(), self.name(), self.handler());
-        AboutMessage { node, name, handler, id: self.id(), envelope: self.envelope() }.log(line);
     }
 }

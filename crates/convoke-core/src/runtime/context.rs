@@ -3,6 +3,7 @@ mod deadline;
 mod repeats;
 mod span;
 mod staged;
+mod tenant;
 
 use std::{
     any::Any,
@@ -27,6 +28,7 @@ use crate::{
     base::sync::Mutex,
     message::{Command, Event, MessageKind, envelope::Envelope},
     runtime::{
+        about_message::AboutMessage,
         dispatch::{EndpointServer, HandlerEndpoint},
         limits::ExclusiveKey,
         mediator::Mediator,
@@ -429,6 +431,12 @@ impl Context {
     /// The wire name of the first staged message.
     pub(crate) fn first_staged(&self) -> Option<&'static str> {
         self.staged.get()?.lock().messages.first().map(|item| item.message.name)
+    }
+
+    /// Writes a line about this message outside its handler's run.
+    pub(crate) fn log(&self, line: impl FnOnce()) {
+        let (node, name, handler) = (self.node(), self.name(), self.handler());
+        AboutMessage { node, name, handler, id: self.id(), envelope: self.envelope() }.log(line);
     }
 
     pub(crate) fn node_inner(&self) -> &NodeInner {

@@ -1,5 +1,7 @@
 //! One handler of one node: its types erased, its pipeline built, its limits counted.
 mod admission;
+mod attempt_end;
+mod counters;
 mod fingerprints;
 mod idempotent;
 mod leader_only;
@@ -42,11 +44,12 @@ use crate::{
         limits::SharedLimits,
         metrics::{HandlerMetrics, NotAdmitted},
         node::NodeInner,
-        report::HandlerCounters,
     },
 };
 
 pub(crate) use admission::AdmissionGate;
+pub(crate) use attempt_end::AttemptEnd;
+use counters::HandlerCounters;
 pub(crate) use leader_only::reached_nobody;
 pub(crate) use run::{panic_text, run_once};
 pub(crate) use serve::EndpointServer;
@@ -172,7 +175,7 @@ impl HandlerEndpoint {
         Self {
             place,
             counters: HandlerCounters::default(),
-            metrics: HandlerMetrics::new(node, &info),
+            metrics: HandlerMetrics::new(node, info.name, &info.title),
             gate: AdmissionGate::new(concurrency, config.queue_max),
             timeout: info.options.timeout.unwrap_or(config.handler_timeout),
             attempts_max: info.options.attempts.unwrap_or(config.attempts_max),

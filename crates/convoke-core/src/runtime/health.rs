@@ -1,30 +1,28 @@
-use std::{collections::HashMap, fmt, time::Duration};
+//! Assembles a node's health from its state and its table of problems.
+use std::{fmt, time::Duration};
 
 use futures_util::future::{join, join_all};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
-use super::NodeInner;
 use crate::{
-    BoxError, BoxFuture,
+    BoxError,
     backend::{
         coordinator::{CoordinatorHealth, leadership::Leadership},
         store::StoreErrorKind,
         transport::TransportHealth,
     },
-    base::sync::Mutex,
     runtime::{
         leading::NodeLeadership,
+        mediator::Mediator,
+        node::NodeInner,
         outbox::{OutboxLag, OutboxRelay},
+        problems::{Dependency, ProblemCode, Subject},
         singleton_state::SingletonHealth,
     },
 };
 
-/// The longest time that a dependency may take to answer before it counts as away.
+/// The longest time that a dependency may take to respond before it counts as unavailable.
 const PING_TIMEOUT: Duration = Duration::from_millis(500);
-/// The longest time that after it was last fine a dependency may be away before the node is not ready. A connection
-/// that broke is made again, and servers choose another leader, while requests wait: a balancer that took the nodes out
-/// would fail them.
-const AWAY_MAX: Duration = Duration::from_secs(3);
 
 /// The health of a node and its dependencies.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,104 +50,6 @@ pub struct ClusterHealth {
     pub leadership: Leadership,
     /// The state of each singleton on this node.
     pub singletons: Vec<SingletonHealth>,
-}
-
-/// A dependency of a node.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Dependency {
-    /// The name of the dependency, such as `nats`.
-    pub name: String,
-    /// True if a problem with this dependency makes the node not ready.
-    pub needed: bool,
-    /// A description of the problem and its fix, or `None` if the dependency is healthy.
-    pub problem: Option<String>,
-    /// True if the problem is permanent and needs an operator.
-    pub failed: bool,
-    /// True if the problem is an incident that is over, such as a gap in the event stream. The one-line summary that
-    /// [`Health`] displays leaves it out.
-    pub past: bool,
-}
-
-impl Dependency {
-    pub(crate) fn new(name: impl Into<String>, needed: bool, problem: Option<String>) -> Self {
-        Self { name: name.into(), needed, problem, failed: false, past: false }
-    }
-
-    /// Adds what another part of the node says of the same thing.
-    fn join(&mut self, other: Self) {
-        self.needed = match (&self.problem, &other.problem) {
-            (Some(_), None) => self.needed,
-            (None, Some(_)) => other.needed,
-            _ => self.needed || other.needed,
-        };
-        self.failed |= other.failed;
-        self.past &= other.past;
-        self.problem = match (self.problem.take(), other.problem) {
-            (Some(one), Some(another)) if one != another => Some(format!("{one}; {another}")),
-            (one, another) => one.or(another),
-        };
-    }
-
-    async fn asked<E: Into<BoxError>>(
-        name: &str,
-        needed: bool,
-        within: Duration,
-        ping: impl Future<Output = Result<(), E>>,
-    ) -> Self {
-        let problem = match timeout(within, ping).await {
-            Ok(Ok(())) => None,
-            Ok(Err(error)) => Some(Into::<BoxError>::into(error).to_string()),
-            Err(_) => Some(format!("no response within {} ms", within.as_millis())),
-        };
-        Self::new(name, needed, problem)
-    }
-}
-
-/// Asks after something that only the application knows.
-pub(crate) struct HealthCheck {
-    name: String,
-    check: Box<dyn Fn() -> BoxFuture<'static, Result<(), BoxError>> + Send + Sync>,
-}
-
-impl HealthCheck {
-    pub(crate) fn new<C, F, E>(name: impl Into<String>, check: C) -> Self
-    where
-        C: Fn() -> F + Send + Sync + 'static,
-        F: Future<Output = Result<(), E>> + Send + 'static,
-        E: Into<BoxError>,
-    {
-        let check = move || -> BoxFuture<'static, Result<(), BoxError>> {
-            let asked = check();
-            Box::pin(async move { asked.await.map_err(Into::into) })
-        };
-        Self { name: name.into(), check: Box::new(check) }
-    }
-}
-
-/// The times at which dependencies were last seen to be fine, by their places: names are the application's to choose.
-#[derive(Debug, Default)]
-pub(crate) struct LastFine(Mutex<HashMap<usize, Instant>>);
-
-impl LastFine {
-    /// The store follows the transport.
-    const STORE_PLACE: usize = 1;
-
-    /// Ends the store's grace period. A store that responds with a rejection is not about to come back.
-    fn forget_store(&self) {
-        self.0.lock().remove(&Self::STORE_PLACE);
-    }
-
-    /// The node can do for a moment without what was fine just now.
-    fn excuse(&self, place: usize, dependency: &mut Dependency) {
-        let mut last_fine = self.0.lock();
-        if dependency.problem.is_none() {
-            last_fine.insert(place, Instant::now());
-        } else if !dependency.failed {
-            let lately = last_fine.get(&place).is_some_and(|at| at.elapsed() < AWAY_MAX);
-            dependency.needed &= !lately;
-        }
-    }
 }
 
 impl Health {
@@ -185,105 +85,121 @@ impl fmt::Display for Health {
     }
 }
 
+impl Mediator {
+    /// Checks the health of this node and its dependencies. It takes at most 500 ms.
+    pub async fn health(&self) -> Health {
+        self.node.health().await
+    }
+}
+
 impl NodeLeadership {
-    /// This node's place in the cluster.
     fn health(&self) -> ClusterHealth {
         ClusterHealth { leadership: self.watch().borrow().clone(), singletons: self.singletons.health() }
     }
 
-    /// The cluster as a dependency. Only a node that has something for the leader is not ready without one.
+    /// The cluster as a dependency. Only a node with leader-only handlers or singletons needs it.
     fn dependency(&self) -> Dependency {
-        let (problem, down) = match self.coordinator.health() {
-            CoordinatorHealth::Up => (None, false),
-            CoordinatorHealth::Degraded(sentence) => (Some(sentence), false),
-            CoordinatorHealth::Down(sentence) => (Some(sentence), true),
-        };
-        Dependency {
-            name: "cluster".to_owned(),
-            needed: self.needed && down,
-            problem,
-            failed: false,
-            past: false,
+        match self.coordinator.health() {
+            CoordinatorHealth::Up => Subject::Cluster.healthy(),
+            CoordinatorHealth::Degraded(text) => Subject::Cluster.problem(ProblemCode::ClusterDegraded, text),
+            CoordinatorHealth::Down(text) => {
+                Subject::Cluster.problem(ProblemCode::ClusterUnavailable, text).needed_if(self.needed)
+            }
         }
     }
 }
 
 impl NodeInner {
-    fn transport_dependency(&self) -> Dependency {
-        let (needed, problem, failed) = match self.transport.health() {
-            TransportHealth::Up => (true, None, false),
-            TransportHealth::Degraded(sentence) => (self.relay.is_none(), Some(sentence), false),
-            TransportHealth::Down(sentence) => (true, Some(sentence), false),
-            TransportHealth::Failed(sentence) => (true, Some(sentence), true),
-        };
-        Dependency { name: self.transport.capability().name.to_owned(), needed, problem, failed, past: false }
-    }
-
-    /// The store, and what the application named.
-    async fn asked_dependencies(&self, within: Duration) -> Vec<Dependency> {
-        let claims = &self.stores.idempotency;
-        let own =
-            self.health_checks.iter().map(|own| Dependency::asked(&own.name, true, within, (own.check)()));
-        let ping = async {
-            let pinged = claims.ping().await;
-            if pinged.as_ref().is_err_and(|error| error.kind() == StoreErrorKind::Refused) {
-                self.last_fine.forget_store();
-            }
-            pinged
-        };
-        let (store, own) =
-            join(Dependency::asked(claims.name(), self.needs_stores, within, ping), join_all(own)).await;
-        [store].into_iter().chain(own).collect()
-    }
-
     pub(crate) async fn health(&self) -> Health {
         self.health_within(PING_TIMEOUT).await
     }
 
-    /// The health, for which each dependency may take so long to answer.
+    /// Checks the health, and gives each dependency this long to respond.
     pub(crate) async fn health_within(&self, within: Duration) -> Health {
-        let mut dependencies = vec![self.transport_dependency()];
-        dependencies.extend(self.asked_dependencies(within).await);
-        for (place, dependency) in dependencies.iter_mut().enumerate() {
-            self.last_fine.excuse(place, dependency);
-        }
-        let is_explained =
-            dependencies[..=LastFine::STORE_PLACE].iter().any(|one| one.needed && one.problem.is_some());
-        dependencies
-            .extend(self.pairing.as_ref().and_then(|one| one.dependency(self.needs_stores, is_explained)));
-        let warning = |sentence| Dependency::new(self.transport.capability().name, false, Some(sentence));
-        dependencies.extend(self.transport.warnings().into_iter().map(warning));
         let claims = &self.stores.idempotency;
-        let warning = claims.warning().map(|sentence| Dependency::new(claims.name(), false, Some(sentence)));
-        dependencies.extend(warning);
+        let (broker, store) =
+            (Subject::Broker(self.transport.capability().name), Subject::Store(claims.name()));
+        let mut found = vec![self.broker_dependency(broker.clone())];
+        found.extend(self.pinged_dependencies(&store, within).await);
+        found.iter_mut().for_each(|one| self.last_fine.excuse(one));
+        let is_server = |one: &&Dependency| one.subject == broker || one.subject == store;
+        let is_explained = found.iter().filter(is_server).any(|one| one.needed && one.problem.is_some());
+
+        // The pairing reports a change before it counts as paired, so read it before the table.
+        let pairing = self.pairing.as_ref().and_then(|one| one.dependency(self.needs_stores, is_explained));
+        let mut recent = self.problems.shown(|subject, (code, text)| subject.clone().problem(*code, text));
+        // A current problem of the pairing hides a past one.
+        let past = recent.extract_if(.., |one| one.subject == Subject::Pairing).next();
+        found.extend(pairing.or(past));
+        let warning = |text| broker.clone().problem(ProblemCode::BrokerWarning, text);
+        found.extend(self.transport.warnings().into_iter().map(warning));
+        found.extend(claims.warning().map(|text| store.problem(ProblemCode::StoreWarning, text)));
         if self.is_replaying() {
-            let problem = "the views are being replayed".to_owned();
-            dependencies.push(Dependency::new("views", true, Some(problem)));
+            let text = "the views are being replayed";
+            found.push(Subject::Views.problem(ProblemCode::ViewsReplaying, text).needed_if(true));
         }
         if let Some(oldest) = self.views_begin.get() {
-            let problem =
+            let text =
                 format!("events published before {oldest} are missing: the stream keeps no older events");
-            dependencies.push(Dependency::new("views", false, Some(problem)));
+            found.push(Subject::Views.problem(ProblemCode::ViewsIncomplete, text));
         }
-        let newer = |problem| Dependency::new("upgrade", false, Some(problem));
-        dependencies.extend(self.newer_records.problems().into_iter().map(newer));
-        dependencies.extend(self.projections.dependencies());
-        dependencies.extend(self.gaps.dependencies());
-        dependencies.extend(self.backlogs.dependencies());
-        dependencies.extend(self.failing.dependencies());
-        dependencies.extend(self.leading.as_ref().map(NodeLeadership::dependency));
-        let outbox = self.relay.as_ref().map(OutboxRelay::lag);
-        if let Some(problem) = self.relay.as_ref().and_then(OutboxRelay::problem) {
-            dependencies.push(Dependency::new("outbox", false, Some(problem)));
-        }
+        let newer = |text| Subject::Upgrade.problem(ProblemCode::NewerFormat, text);
+        found.extend(self.newer_records.problems().into_iter().map(newer));
+        found.extend(self.projections.dependencies());
+        found.extend(recent.extract_if(.., |one| matches!(one.subject, Subject::Gap { .. })));
+        found.extend(self.backlogs.dependencies());
+        found.extend(recent);
+        found.extend(self.leading.as_ref().map(NodeLeadership::dependency));
+        found.extend(self.relay.as_ref().and_then(OutboxRelay::problem));
         Health {
             cluster: self.leading.as_ref().map(NodeLeadership::health),
-            outbox,
+            outbox: self.relay.as_ref().map(OutboxRelay::lag),
             node: self.identity.node.clone(),
             service: self.identity.service.clone(),
             stopping: *self.announced.borrow(),
-            dependencies: each_once(dependencies),
+            dependencies: each_once(found),
         }
+    }
+
+    fn broker_dependency(&self, broker: Subject) -> Dependency {
+        let (code, text, needed) = match self.transport.health() {
+            TransportHealth::Up => return broker.healthy().needed_if(true),
+            TransportHealth::Degraded(text) => (ProblemCode::BrokerDegraded, text, self.relay.is_none()),
+            TransportHealth::Down(text) => (ProblemCode::BrokerUnavailable, text, true),
+            TransportHealth::Failed(text) => (ProblemCode::BrokerFailed, text, true),
+        };
+        broker.problem(code, text).needed_if(needed)
+    }
+
+    /// The store, and then the application's checks.
+    async fn pinged_dependencies(&self, store: &Subject, within: Duration) -> Vec<Dependency> {
+        let checks = self.health_checks.iter().enumerate().map(|(place, own)| {
+            pinged(Subject::Check(place, own.name.clone()), ProblemCode::CheckFailed, within, (own.check)())
+        });
+        let ping = async {
+            let result = self.stores.idempotency.ping().await;
+            if result.as_ref().is_err_and(|error| error.kind() == StoreErrorKind::Refused) {
+                self.last_fine.forget(store); // a store that responds with a rejection is not about to recover
+            }
+            result
+        };
+        let (store, checks) =
+            join(pinged(store.clone(), ProblemCode::StoreUnavailable, within, ping), join_all(checks)).await;
+        let checks = checks.into_iter().map(|check| check.needed_if(true));
+        [store.needed_if(self.needs_stores)].into_iter().chain(checks).collect()
+    }
+}
+
+async fn pinged<E: Into<BoxError>>(
+    subject: Subject,
+    code: ProblemCode,
+    within: Duration,
+    ping: impl Future<Output = Result<(), E>>,
+) -> Dependency {
+    match timeout(within, ping).await {
+        Ok(Ok(())) => subject.healthy(),
+        Ok(Err(error)) => subject.problem(code, Into::<BoxError>::into(error).to_string()),
+        Err(_) => subject.problem(code, format!("no response within {} ms", within.as_millis())),
     }
 }
 
@@ -304,9 +220,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_several_parts_use_is_named_once_with_all_that_is_wrong() {
-        let entry = |name: &str, needed, problem: Option<&str>| {
-            Dependency::new(name, needed, problem.map(str::to_owned))
+    fn entries_with_one_name_are_merged_with_all_their_problems() {
+        let entry = |name, needed, problem: Option<&str>| {
+            let healthy = Subject::Store(name).healthy();
+            Dependency { needed, problem: problem.map(str::to_owned), ..healthy }
         };
         let told = vec![
             entry("nats", true, None),
@@ -321,5 +238,18 @@ mod tests {
             entry("redis", true, Some("away; no rights")),
         ];
         assert_eq!(each_once(told), expected);
+    }
+
+    #[test]
+    fn a_merged_entry_has_each_of_its_codes_once() {
+        let merged = each_once(vec![
+            Subject::Broker("nats").healthy(),
+            Subject::Broker("nats").problem(ProblemCode::BrokerWarning, "the stream is full"),
+            Subject::Store("nats").problem(ProblemCode::StoreUnavailable, "no response"),
+            Subject::Broker("nats").problem(ProblemCode::BrokerWarning, "a message was dropped"),
+            Subject::Cluster.healthy(),
+        ]);
+        let codes: Vec<_> = merged.into_iter().map(|one| one.codes).collect();
+        assert_eq!(codes, [vec!["broker_warning", "store_unavailable"], vec![]]);
     }
 }

@@ -1,22 +1,11 @@
-mod failing_handlers;
-mod health;
-mod stream_gaps;
-mod waiting_events;
-
+//! The handle that owns a node's tasks, waits for readiness and shuts the node down.
 use std::{
-    collections::{HashMap, HashSet},
     fmt,
-    ops::Deref,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::{Duration, SystemTime},
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
 };
 
-use jiff::Timestamp;
 use tokio::{
-    sync::watch,
     task::JoinSet,
     time::{Instant, timeout_at},
 };
@@ -25,133 +14,18 @@ use tracing::{info, warn};
 use crate::{
     BoxFuture,
     backend::{
-        coordinator::leadership::Fence,
         dead_letter::DeadLetters,
-        forward::ForwardedRequests,
-        transport::{LeaveReport, Subscription, TransportHealth},
+        transport::{LeaveReport, TransportHealth},
     },
     message::start_error::Error,
     runtime::{
-        dispatch::{EndpointServer, HandlerEndpoint},
-        fresh::FreshViews,
-        leading::NodeLeadership,
-        live::LiveListeners,
-        mediator::{Mediator, RetryBudget},
-        metrics::CallMetrics,
+        health::Health,
+        mediator::Mediator,
+        node::NodeInner,
         outbox::{OutboxLag, OutboxRelay, RelayTask},
         projection::Projections,
-        report::NodeActivity,
-        shared::NodeShared,
     },
 };
-
-pub(crate) use failing_handlers::{EventFate, FailingHandlers};
-pub use health::{ClusterHealth, Dependency, Health};
-pub(crate) use health::{HealthCheck, LastFine};
-pub(crate) use stream_gaps::StreamGaps;
-pub(crate) use waiting_events::{NodeBacklogs, WaitCause, WaitingEvents};
-
-/// The parts that all tasks of a running node share.
-pub(crate) struct NodeInner {
-    pub(crate) shared: NodeShared,
-    /// True if anything here needs the stores.
-    pub(crate) needs_stores: bool,
-    /// The application's own.
-    pub(crate) health_checks: Vec<HealthCheck>,
-    pub(crate) last_fine: LastFine,
-    pub(crate) failing: FailingHandlers,
-    pub(crate) gaps: StreamGaps,
-    pub(crate) backlogs: NodeBacklogs,
-    /// Handlers of commands and queries, by wire name.
-    pub(crate) endpoints: HashMap<&'static str, Arc<HandlerEndpoint>>,
-    pub(crate) activity: NodeActivity,
-    pub(crate) budget: RetryBudget,
-    pub(crate) callers: CallMetrics,
-    /// Names of headers that go on by themselves, in lower case.
-    pub(crate) carried: Vec<String>,
-    pub(crate) live: LiveListeners,
-    /// Wire names of events that are taken for handlers which wait.
-    pub(crate) awaited: HashSet<&'static str>,
-    /// The node's part in its cluster, when it belongs to one.
-    pub(crate) leading: Option<NodeLeadership>,
-    /// True until the views have handled everything that their stream held at the start.
-    pub(crate) replaying: AtomicBool,
-    /// `None` unless a fresh query waits for the views.
-    pub(crate) fresh_views: Option<FreshViews>,
-    pub(crate) projections: Projections,
-    /// The time at which the oldest event was published that views are fed with, if the stream has dropped older ones.
-    pub(crate) views_begin: OnceLock<String>,
-    /// Serves what other nodes forward to this one as to the leader.
-    pub(crate) forwarded: OnceLock<ForwardedRequests>,
-    /// Readiness is gone, and the stop will follow.
-    pub(crate) announced: watch::Sender<bool>,
-    /// True once the node no longer waits for running handlers.
-    pub(crate) drained: AtomicBool,
-}
-
-impl NodeInner {
-    /// This node's own handler of a request, unless another node can do it and this one cannot now, or a test wants
-    /// everything to travel.
-    pub(crate) fn own_server(self: &Arc<Self>, name: &str) -> Option<EndpointServer> {
-        let endpoint = self.endpoints.get(name)?;
-        let here = !self.encodes_always() && !endpoint.awaits_read_model(self);
-        here.then(|| EndpointServer::new(self.clone(), endpoint.clone()))
-    }
-
-    /// This node's own handler of a request, while the node has left its queue groups and waits for running handlers.
-    pub(crate) fn draining_server(self: &Arc<Self>, name: &str) -> Option<EndpointServer> {
-        let endpoint = self.endpoints.get(name)?;
-        let is_draining = self.is_stopping() && !self.drained.load(Ordering::Acquire);
-        is_draining.then(|| EndpointServer::new(self.clone(), endpoint.clone()))
-    }
-
-    /// Returns `true` if the bus wants everything to travel, as a test's does.
-    fn encodes_always(&self) -> bool {
-        self.transport.in_process().is_some_and(crate::in_process::InProcess::encodes)
-    }
-
-    pub(crate) fn views_begin_at(&self, oldest: SystemTime) {
-        let oldest = Timestamp::try_from(oldest).unwrap_or_default().strftime("%FT%TZ").to_string();
-        warn!(oldest, "the views are missing older events, which the stream no longer retains");
-        let _ = self.views_begin.set(oldest); // a later look cannot bring them back
-    }
-
-    pub(crate) fn caught_up(&self, subscription: &Subscription) {
-        if *subscription == Subscription::View {
-            self.replaying.store(false, Ordering::Release);
-        }
-    }
-
-    /// Returns `true` while the views are not whole.
-    pub(crate) fn is_replaying(&self) -> bool {
-        self.replaying.load(Ordering::Acquire)
-    }
-
-    fn stop(&self) {
-        self.announced.send_replace(true);
-        self.stopping.send_replace(true);
-    }
-
-    /// The fence of this node when it leads now.
-    pub(crate) async fn fence(&self, deadline: Instant) -> Option<Fence> {
-        let leading = self.leading.as_ref()?;
-        let term = leading.watch().borrow().term()?;
-        leading.confirm(term, deadline).await.ok()
-    }
-
-    /// Returns `true` if this node still leads in the term, as far as it knows.
-    pub(crate) fn leads_in(&self, term: u64) -> bool {
-        self.leading.as_ref().is_some_and(|leading| leading.leads_in(term))
-    }
-}
-
-impl Deref for NodeInner {
-    type Target = NodeShared;
-
-    fn deref(&self) -> &NodeShared {
-        &self.shared
-    }
-}
 
 /// A running instance of a service, created by `App::start`.
 ///
@@ -161,8 +35,9 @@ pub struct Node {
     inner: Arc<NodeInner>,
     _pairing: JoinSet<()>,
     relaying: Option<RelayTask>,
-    singletons: JoinSet<()>,
-    schedules: JoinSet<()>,
+    pub(crate) singletons: JoinSet<()>,
+    /// The tasks that send the ticks of scheduled handlers.
+    pub(crate) schedules: JoinSet<()>,
     projections: JoinSet<()>,
     stopped: bool,
 }
@@ -180,16 +55,6 @@ impl Node {
             projections,
             stopped: false,
         }
-    }
-
-    /// The tasks of its singletons end with the node.
-    pub(crate) fn own_singletons(&mut self, singletons: JoinSet<()>) {
-        self.singletons = singletons;
-    }
-
-    /// The tasks that send the ticks of its handlers end with the node.
-    pub(crate) fn own_schedules(&mut self, schedules: JoinSet<()>) {
-        self.schedules = schedules;
     }
 
     /// Returns a handle for sending and publishing messages.
@@ -263,7 +128,7 @@ impl Node {
         }
     }
 
-    /// Waits for a failure that does not pass.
+    /// Waits for a permanent failure.
     async fn failure(&self) -> String {
         loop {
             if let TransportHealth::Failed(sentence) = self.inner.transport.health() {
@@ -300,7 +165,7 @@ impl Node {
         self.left(false).await
     }
 
-    /// Boxed, as a start is.
+    /// Boxed, so that the shutdown is compiled here, and not again in each program.
     fn left(self, ends_program: bool) -> BoxFuture<'static, LeaveReport> {
         Box::pin(self.leave(ends_program))
     }
@@ -374,9 +239,9 @@ impl fmt::Debug for StopNotice {
     }
 }
 
-/// The interval at which readiness is looked at.
+/// The interval at which readiness is checked.
 const READY_PAUSE: Duration = Duration::from_millis(20);
-/// The interval at which a failure for good is looked for.
+/// The interval at which the node checks for a permanent failure.
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
 /// The longest time that flushing and closing may take.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -20,7 +20,7 @@ use crate::{
     },
     runtime::{
         dispatch::{EndpointServer, Replayed},
-        node::{Health, NodeInner},
+        node::NodeInner,
         outgoing::MessageCause,
     },
 };
@@ -185,11 +185,6 @@ impl Mediator {
     /// Returns this node's payload limits, for code that decodes payloads on its behalf.
     pub fn limits(&self) -> crate::message::codec::Limits {
         self.node.config.limits
-    }
-
-    /// Checks the health of this node and its dependencies. It takes at most 500 ms.
-    pub async fn health(&self) -> Health {
-        self.node.health().await
     }
 
     /// Waits until this node starts to shut down.

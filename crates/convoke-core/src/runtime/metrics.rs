@@ -1,9 +1,5 @@
 //! The metrics of messages and handlers, by the OpenTelemetry API. Attributes are bound once: to name them with each
 //! measurement costs five times as much.
-mod backlog;
-mod node;
-mod projections;
-
 use std::{
     collections::HashMap,
     sync::{LazyLock, OnceLock, PoisonError, RwLock},
@@ -23,13 +19,10 @@ use crate::{
         telemetry::{DURATION_BUCKETS_SECONDS, metrics_enabled},
     },
     message::error::{DeliveryError, SendError},
-    runtime::dispatch::HandlerInfo,
 };
 
-pub(crate) use node::register_metrics;
-
 /// Made on first use: the SDK must be installed before.
-static METER: LazyLock<Meter> = LazyLock::new(|| opentelemetry::global::meter("convoke"));
+pub(super) static METER: LazyLock<Meter> = LazyLock::new(|| opentelemetry::global::meter("convoke"));
 
 /// The reason why a node did not admit a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,13 +86,13 @@ pub(crate) struct HandlerMetrics {
 
 impl HandlerMetrics {
     /// `None`: metrics are off.
-    pub(crate) fn new(node: &str, info: &HandlerInfo) -> Option<Self> {
+    pub(crate) fn new(node: &str, message: &'static str, handler: &str) -> Option<Self> {
         if !metrics_enabled() {
             return None;
         }
         let node = KeyValue::new("node", node.to_owned());
-        let message = [node.clone(), KeyValue::new("message", info.name)];
-        let handler = KeyValue::new("handler", info.title.clone());
+        let message = [node.clone(), KeyValue::new("message", message)];
+        let handler = KeyValue::new("handler", handler.to_owned());
         let both = [message[0].clone(), message[1].clone(), handler.clone()];
         let by = |of: &[KeyValue], key: &'static str, value: &'static str| {
             [of, &[KeyValue::new(key, value)]].concat()

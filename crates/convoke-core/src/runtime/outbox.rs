@@ -30,7 +30,11 @@ use crate::{
     base::{log_limit::LogLimit, sync::Mutex},
     config::Config,
     message::error::DeliveryError,
-    runtime::{shared::NodeShared, staging::StagedMessages},
+    runtime::{
+        problems::{Dependency, ProblemCode, Subject},
+        shared::NodeShared,
+        staging::StagedMessages,
+    },
 };
 use active_drains::ActiveDrains;
 pub use lag::OutboxLag;
@@ -146,21 +150,16 @@ impl OutboxRelay {
         Err(DeliveryError::Unavailable(format!("outbox: {waiting} messages are waiting for the broker")))
     }
 
-    /// The problem that somebody should look at.
-    pub(crate) fn problem(&self) -> Option<String> {
-        let lag = self.lag();
-        if lag.waiting >= self.waiting_max {
-            return Some(format!(
-                "{} messages are waiting for the broker, and new ones are rejected",
-                lag.waiting
-            ));
+    /// The outbox's entry in health, if it has a problem.
+    pub(crate) fn problem(&self) -> Option<Dependency> {
+        let OutboxLag { waiting, set_aside, .. } = self.lag();
+        if waiting >= self.waiting_max {
+            let text = format!("{waiting} messages are waiting for the broker, and new ones are rejected");
+            return Some(Subject::Outbox.problem(ProblemCode::OutboxFull, text));
         }
-        (lag.set_aside > 0).then(|| {
-            format!(
-                "{} messages were quarantined, because the broker rejects them permanently",
-                lag.set_aside
-            )
-        })
+        let text =
+            format!("{set_aside} messages were quarantined, because the broker rejects them permanently");
+        (set_aside > 0).then(|| Subject::Outbox.problem(ProblemCode::OutboxQuarantined, text))
     }
 
     /// Records in one step.

@@ -5,7 +5,7 @@ use futures_util::future::join_all;
 use tokio::{
     sync::{Notify, watch},
     task::JoinSet,
-    time::{Instant, sleep, timeout},
+    time::{sleep, timeout},
 };
 use tracing::{error, info, warn};
 
@@ -14,9 +14,9 @@ use crate::{
         pairing::{ANSWER_WAIT, CHECK_EVERY, Pair, PairingSides, Unpaired},
         store::{StoreError, StoreErrorKind},
     },
-    base::{backoff::Backoff, sync::Mutex},
+    base::{backoff::Backoff, recent_problems::Shown, sync::Mutex},
     message::start_error::Error,
-    runtime::node::Dependency,
+    runtime::problems::{Dependency, NodeProblems, ProblemCode, Subject},
 };
 
 /// How long a starting node waits for the records. If a server is slower, the check continues in the background.
@@ -25,8 +25,6 @@ const START_WAIT: Duration = Duration::from_secs(2);
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// How long health shows that a pairing was replaced, or that the store was emptied.
 const SHOWN_FOR: Duration = Duration::from_hours(1);
-/// The name under which health lists the pairing.
-const NAME: &str = "store pairing";
 
 /// The state of a node's pairing.
 pub(crate) struct PairingGuard {
@@ -36,7 +34,7 @@ pub(crate) struct PairingGuard {
     known: Mutex<Option<Pair>>,
     /// Asks for the records to be compared now.
     wanted: Notify,
-    incident: Mutex<Option<(Instant, String)>>,
+    problems: Arc<NodeProblems>,
     /// For each side, the reason why its record is unusable although its server responds.
     unusable: Mutex<[Option<String>; 2]>,
 }
@@ -52,14 +50,14 @@ enum Standing {
 }
 
 impl PairingGuard {
-    pub(crate) fn new(sides: PairingSides) -> Arc<Self> {
+    pub(crate) fn new(sides: PairingSides, problems: Arc<NodeProblems>) -> Arc<Self> {
         let standing = watch::Sender::new(Standing::Unchecked(unchecked(&"no response yet")));
         Arc::new(Self {
             sides,
             standing,
             known: Mutex::default(),
             wanted: Notify::new(),
-            incident: Mutex::default(),
+            problems,
             unusable: Mutex::default(),
         })
     }
@@ -149,7 +147,7 @@ impl PairingGuard {
         } else {
             return;
         };
-        *self.incident.lock() = Some((Instant::now(), problem));
+        self.problems.report(Subject::Pairing, (ProblemCode::PairingChanged, problem), Shown::For(SHOWN_FOR));
     }
 
     pub(crate) fn is_paired(&self) -> bool {
@@ -191,21 +189,16 @@ impl PairingGuard {
         }
     }
 
-    /// `is_explained`: health already lists a problem of the store or the broker.
+    /// The current problem, for health. `is_explained`: health already lists a problem of the store or the broker.
     pub(crate) fn dependency(&self, needs_stores: bool, is_explained: bool) -> Option<Dependency> {
         let is_unchecked = self.is_unchecked();
         if let Some(problem) = self.problem().filter(|_| !(is_unchecked && is_explained)) {
-            let failed = self.failure().is_some();
-            return Some(Dependency {
-                failed,
-                ..Dependency::new(NAME, needs_stores || !is_unchecked, Some(problem))
-            });
+            let code =
+                self.failure().map_or(ProblemCode::PairingUnconfirmed, |_| ProblemCode::PairingRejected);
+            return Some(Subject::Pairing.problem(code, problem).needed_if(needs_stores || !is_unchecked));
         }
-        if let Some(problem) = self.unusable.lock().iter().flatten().next().filter(|_| !is_explained) {
-            return Some(Dependency::new(NAME, false, Some(problem.clone())));
-        }
-        let (_, problem) = self.incident.lock().clone().filter(|(at, _)| at.elapsed() < SHOWN_FOR)?;
-        Some(Dependency { past: true, ..Dependency::new(NAME, false, Some(problem)) })
+        let unusable = self.unusable.lock().iter().flatten().next().filter(|_| !is_explained)?.clone();
+        Some(Subject::Pairing.problem(ProblemCode::PairingUnconfirmed, unusable))
     }
 }
 

@@ -4,11 +4,10 @@
 //! [`Mediator::runs_of`](crate::Mediator::runs_of) query all nodes of a service.
 //! [`Mediator::jobs`](crate::Mediator::jobs) lists its waiting workflows.
 
-mod activity;
 mod admin;
+mod answering;
 mod asking;
-mod counters;
-mod recent_runs;
+mod metrics;
 
 pub use crate::backend::report::{
     Backlog, Backlogs, DurationCounts, HandlerReport, MessageChain, MessageRun, NodeAnswer, NodeInspector,
@@ -20,6 +19,4 @@ pub use admin::{
 };
 pub use asking::GATHER_FOR;
 
-pub(crate) use activity::NodeActivity;
-pub(crate) use counters::HandlerCounters;
-use recent_runs::RecentRuns;
+pub(crate) use metrics::register_metrics;

@@ -19,10 +19,10 @@ use crate::{
         log_limit::OutageLines,
     },
     config::Config,
-    runtime::{claim::Leases, limits::ExclusiveKeys, outbox::OutboxRelay, pairing::PairingGuard},
+    runtime::{outbox::OutboxRelay, pairing::PairingGuard, problems::NodeProblems},
 };
 
-/// The pause between looks at a store or broker that is away.
+/// The pause between calls to a store or broker that is unavailable.
 pub(crate) const AWAY_PAUSE: Duration = Duration::from_millis(500);
 
 /// The pauses between calls to a store that keeps failing.
@@ -53,9 +53,8 @@ pub(crate) struct NodeShared {
     /// `None` if the node's store needs no pairing, or its transport keeps none.
     pub(crate) pairing: Option<Arc<PairingGuard>>,
     pub(crate) outage_lines: OutageLines,
+    pub(crate) problems: Arc<NodeProblems>,
     pub(crate) newer_records: NewerRecords,
-    pub(crate) leases: Arc<Leases>,
-    pub(crate) exclusive_keys: ExclusiveKeys,
     pub(crate) stopping: watch::Sender<bool>,
 }
 

@@ -1,8 +1,8 @@
 //! Tenants: the header that names one, and the keys that it becomes part of.
 use crate::{
     backend::store::ClaimKey,
-    message::{Invalid, envelope::Envelope, outcome::Fault},
-    runtime::{context::Context, dispatch::HandlerInfo, node::NodeInner, shared::NodeShared},
+    message::{Invalid, envelope::Envelope},
+    runtime::shared::NodeShared,
 };
 
 /// The longest name of a tenant.
@@ -16,9 +16,7 @@ impl NodeShared {
     pub(crate) fn tenant_of<'a>(&self, envelope: &'a Envelope) -> Option<&'a str> {
         envelope.headers.get(self.tenant_header.as_deref()?).filter(|tenant| is_valid(tenant))
     }
-}
 
-impl NodeInner {
     /// Returns the tenant that `header` finds under the tenant header's name, or `None` if the app has no tenants.
     #[inline]
     pub(crate) fn required_tenant<'a>(
@@ -31,44 +29,9 @@ impl NodeInner {
         }
     }
 
-    /// Rejects a command or query that needs a tenant and has none. The tick of a schedule belongs to no tenant.
-    #[inline]
-    pub(crate) fn check_tenant(
-        &self,
-        handler: &HandlerInfo,
-        envelope: Option<&Envelope>,
-    ) -> Result<(), Invalid> {
-        if self.tenant_header.is_none() || handler.options.schedule.is_some() {
-            return Ok(());
-        }
-        self.required_tenant(|name| envelope?.headers.get(name)).map(drop)
-    }
-
-    /// Returns `true` if this is the wire name of one of this node's schedules.
-    pub(crate) fn is_tick(&self, command: &str) -> bool {
-        self.endpoints.get(command).is_some_and(|endpoint| endpoint.info.options.schedule.is_some())
-    }
-
     /// The claim of a command. The tenant is spelled out, not hashed, so that no choice of names makes two claims one.
     pub(crate) fn command_claim(&self, command: &str, tenant: Option<&str>, key: String) -> ClaimKey {
         ClaimKey { scope: tenant_scope([&self.identity.namespace, command].join(":"), tenant), key }
-    }
-}
-
-impl Context {
-    /// Returns the tenant of this message. See [`App::tenant`](crate::App::tenant).
-    ///
-    /// Commands and queries always have one, because they are rejected otherwise.
-    ///
-    /// # Errors
-    /// Returns a fault that is not retried if the app has no tenants, or for an event or a tick without one.
-    pub fn tenant(&self) -> Result<&str, Fault> {
-        let tenant = self.node_inner().required_tenant(|name| self.header(name)).map_err(Fault::poison)?;
-        tenant.ok_or_else(|| Fault::poison("the app has no tenants: add `.tenant(\"tenant\")` to the app"))
-    }
-
-    pub(crate) fn tenant_if_any(&self) -> Option<&str> {
-        self.node_inner().tenant_of(self.envelope()?)
     }
 }
 

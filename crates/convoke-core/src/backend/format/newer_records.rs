@@ -1,27 +1,29 @@
 use std::{collections::BTreeMap, time::Duration};
 
-use tokio::time::Instant;
 use tracing::error;
 
 use super::NewerFormat;
-use crate::base::{log_limit::LogLimit, sync::Mutex};
+use crate::base::{
+    log_limit::LogLimit,
+    recent_problems::{RecentProblems, Shown},
+    sync::Mutex,
+};
 
 /// How long health shows a kind of record after the node last met one. Work that waits meets it again sooner.
 const SHOWN_FOR: Duration = Duration::from_mins(1);
 
 /// Reports records of a newer release: in the log, and as sentences for health.
 #[derive(Debug, Default)]
-pub struct NewerRecords(Mutex<BTreeMap<&'static str, (Instant, LogLimit)>>);
+pub struct NewerRecords {
+    kinds: RecentProblems<&'static str, ()>,
+    logs: Mutex<BTreeMap<&'static str, LogLimit>>,
+}
 
 impl NewerRecords {
     /// Reports that an operation stopped at this record. Each kind of record is logged at most once a second.
     pub fn report(&self, error: &NewerFormat) {
-        let now = Instant::now();
-        let mut kinds = self.0.lock();
-        let (met, limit) = kinds.entry(error.format.kind).or_insert_with(|| (now, LogLimit::default()));
-        *met = now;
-        let count = limit.count();
-        drop(kinds);
+        self.kinds.report(error.format.kind, (), Shown::For(SHOWN_FOR));
+        let count = self.logs.lock().entry(error.format.kind).or_default().count();
         if let Some(count) = count {
             error!(%error, count, "failed to use a record that a newer release wrote; it is left as it is");
         }
@@ -30,14 +32,11 @@ impl NewerRecords {
     /// Returns one sentence for each kind of record that was reported in the last minute. Only the log has their names,
     /// which can contain users' keys.
     pub fn problems(&self) -> Vec<String> {
-        let kinds = self.0.lock();
-        let recent = kinds.iter().filter(|(_, (met, _))| met.elapsed() < SHOWN_FOR);
-        let problem = |(kind, _)| {
+        self.kinds.shown(|kind, ()| {
             format!(
                 "a newer release of Convoke wrote the {kind} that some work here needs; upgrade this node"
             )
-        };
-        recent.map(problem).collect()
+        })
     }
 }
 

@@ -32,7 +32,7 @@ impl<'a> ProblemKind<'a> {
     /// Reads the name of a dependency. Reports carry only that name, because every release must decode them.
     ///
     /// Handlers and gaps never make a node unready, which tells them from a health check with a similar name.
-    pub(crate) fn of(name: &'a str, needed: bool) -> Self {
+    fn of(name: &'a str, needed: bool) -> Self {
         match name.strip_prefix(HANDLER) {
             _ if needed => Self::Dependency(name),
             Some(handler) => Self::Handler(handler),

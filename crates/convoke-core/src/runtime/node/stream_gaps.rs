@@ -1,15 +1,15 @@
 //! Reports gaps in the event stream: in the log, in health and as a metric.
-use std::{collections::BTreeMap, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-use tokio::time::Instant;
 use tracing::error;
 
-use super::Dependency;
 use crate::{
-    backend::report::ProblemKind,
     backend::transport::{StreamGap, Subscription},
-    base::sync::Mutex,
-    runtime::metrics,
+    base::recent_problems::Shown,
+    runtime::{
+        metrics,
+        problems::{NodeProblems, ProblemCode, Subject},
+    },
 };
 
 /// How long health shows a gap.
@@ -22,11 +22,9 @@ const REWOUND: &str = "rewound";
 const NOT_KEPT: &str = "not_kept";
 const CHECKPOINT_BEHIND: &str = "checkpoint_behind";
 
-/// The latest gap of each subscription and kind, with the time at which it was found.
-#[derive(Debug, Default)]
-pub(crate) struct StreamGaps(Mutex<BTreeMap<SubscriptionAndKind, (Instant, String)>>);
-
-type SubscriptionAndKind = (String, &'static str);
+/// Shows the latest gap of each subscription and kind.
+#[derive(Debug)]
+pub(crate) struct StreamGaps(pub(crate) Arc<NodeProblems>);
 
 impl StreamGaps {
     /// Exports the subscription's counters as 0, so that an alert sees the first gap.
@@ -51,25 +49,12 @@ impl StreamGaps {
     }
 
     fn record(&self, node: &str, subscription: String, (kind, problem): (&'static str, String)) {
-        let mut gaps = self.0.lock();
-        let key = (subscription.clone(), kind);
-        if gaps.get(&key).is_some_and(|(found, _)| found.elapsed() < MERGED_WITHIN) {
-            return;
+        let subject = Subject::Gap { subscription: subscription.clone(), kind };
+        let gap = (ProblemCode::EventGap, format!("{subscription}: {problem}"));
+        if self.0.report_unless(subject, gap, Shown::For(SHOWN_FOR), |_, age| age < MERGED_WITHIN) {
+            error!(node, subscription, kind, problem, "found a gap in the event stream");
+            metrics::count_event_gaps(node, &subscription, kind, 1);
         }
-        error!(node, subscription, kind, problem, "found a gap in the event stream");
-        metrics::count_event_gaps(node, &subscription, kind, 1);
-        gaps.insert(key, (Instant::now(), format!("{subscription}: {problem}")));
-    }
-
-    pub(super) fn dependencies(&self) -> Vec<Dependency> {
-        let mut gaps = self.0.lock();
-        gaps.retain(|_, (found, _)| found.elapsed() < SHOWN_FOR);
-        gaps.values()
-            .map(|(_, problem)| Dependency {
-                past: true,
-                ..Dependency::new(ProblemKind::StreamGap.name(), false, Some(problem.clone()))
-            })
-            .collect()
     }
 }
 

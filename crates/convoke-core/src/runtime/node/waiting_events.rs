@@ -10,12 +10,12 @@ use std::{
 use tokio::time::timeout;
 use tracing::warn;
 
-use super::Dependency;
 use crate::{
     backend::transport::{InFlightWindow, Incoming, Subscription},
     base::{log_limit::LogLimit, sync::Mutex},
     config::Config,
     message::payload::Payload,
+    runtime::problems::{Dependency, ProblemCode, Subject},
 };
 
 /// The window widens only while an event has waited this long. A subscription that keeps up therefore reads no further ahead.
@@ -99,7 +99,7 @@ impl NodeBacklogs {
     pub(crate) fn dependencies(&self) -> Vec<Dependency> {
         let subscriptions = self.0.lock();
         let problems = subscriptions.iter().filter_map(|waiting| waiting.problem(&waiting.tally.lock()));
-        problems.map(|problem| Dependency::new("backlog", false, Some(problem))).collect()
+        problems.map(|problem| Subject::Backlog.problem(ProblemCode::BacklogFull, problem)).collect()
     }
 }
 

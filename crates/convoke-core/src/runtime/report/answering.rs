@@ -1,53 +1,20 @@
+//! Answering questions about this node.
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use uuid::Uuid;
 
-use super::{
-    HandlerReport, MessageChain, MessageRun, NodeAnswer, NodeProblem, NodeQuestion, NodeReport, RecentRuns,
-};
+use super::{HandlerReport, NodeAnswer, NodeProblem, NodeQuestion, NodeReport};
 use crate::{
     BoxFuture,
     backend::{dead_letter::DeadLetter, report::Inspected},
-    base::clock::{millis, unix_ms},
+    base::clock::millis,
     message::error::joined,
-    runtime::{
-        dispatch::HandlerEndpoint,
-        mediator::Mediator,
-        node::{Dependency, NodeInner},
-    },
+    runtime::{mediator::Mediator, node::NodeInner, problems::Dependency},
     workflow::{DeadStage, note_dead_letter},
 };
 
-/// The longest time that a dependency may take to answer for a report. Who asks gathers answers for half a second.
+/// The longest time that a dependency may take to answer for a report. The caller waits for 500 ms.
 const ANSWER_WITHIN: Duration = Duration::from_millis(300);
-
-/// What a node knows of its own work.
-pub(crate) struct NodeActivity {
-    /// All handlers, those of events included.
-    pub(crate) handlers: Vec<Arc<HandlerEndpoint>>,
-    pub(crate) recent_runs: RecentRuns,
-    pub(super) started_unix_ms: u64,
-}
-
-impl NodeActivity {
-    /// The activity of a node that starts now.
-    pub(crate) fn of(handlers: Vec<Arc<HandlerEndpoint>>) -> Self {
-        Self { handlers, recent_runs: RecentRuns::default(), started_unix_ms: unix_ms() }
-    }
-
-    fn runs_of(&self, message: Uuid, node: &str) -> Vec<MessageRun> {
-        self.recent_runs.of(message, node, &self.handlers)
-    }
-
-    fn latest_chain(&self) -> Option<MessageChain> {
-        self.recent_runs.latest_chain(&self.handlers)
-    }
-
-    pub(crate) fn handler_reports(&self) -> Vec<HandlerReport> {
-        self.handlers.iter().map(|handler| handler.counters.report(&handler.info, &handler.gate)).collect()
-    }
-}
 
 impl Inspected for NodeInner {
     fn handlers(&self) -> (u64, Vec<HandlerReport>) {
@@ -73,9 +40,11 @@ impl NodeInner {
     pub(crate) async fn answer(&self, question: NodeQuestion) -> NodeAnswer {
         match question {
             NodeQuestion::Report => NodeAnswer::Report(Box::new(self.report().await)),
-            NodeQuestion::RunsOf(message) => {
-                NodeAnswer::Runs(self.activity.runs_of(message, &self.identity.node))
-            }
+            NodeQuestion::RunsOf(message) => NodeAnswer::Runs(self.activity.recent_runs.of(
+                message,
+                &self.identity.node,
+                &self.activity.handlers,
+            )),
         }
     }
 
@@ -94,7 +63,7 @@ impl NodeInner {
             problems: wrong.map(problem).collect(),
             outbox_behind_ms: health.outbox.map(|lag| millis(lag.oldest.unwrap_or_default())),
             handlers: self.activity.handler_reports(),
-            latest_chain: self.activity.latest_chain(),
+            latest_chain: self.activity.recent_runs.latest_chain(&self.activity.handlers),
         }
     }
 }

@@ -1,4 +1,7 @@
-//! The metrics that are read when somebody asks: how full a node's handlers are, and what its health says.
+//! The gauges that are read from a node: the load of its handlers, and its health.
+mod backlog;
+mod projections;
+
 use std::{
     sync::{Arc, Weak},
     time::Duration,
@@ -7,23 +10,24 @@ use std::{
 use opentelemetry::{KeyValue, metrics::AsyncInstrument};
 use tokio::time::sleep;
 
-use super::METER;
 use crate::{
-    backend::report::ProblemKind,
     base::{sync::Mutex, telemetry::metrics_enabled},
     runtime::{
         dispatch::HandlerEndpoint,
-        node::{Dependency, Health, NodeInner},
+        health::Health,
+        metrics::METER,
+        node::NodeInner,
+        problems::{ProblemCode, Subject},
     },
 };
 
-/// The interval at which a node's dependencies are asked how they are.
+/// The interval at which the node's health is checked.
 const ASK_EVERY: Duration = Duration::from_secs(15);
 
 /// The last health of a node. `None`: it was not asked yet, or has stopped.
 type LastHealth = Arc<Mutex<Option<Health>>>;
 
-/// Tells the metrics of a node for as long as there is one.
+/// Exports a node's gauges until it stops.
 pub(crate) fn register_metrics(node: &Arc<NodeInner>) {
     if !metrics_enabled() {
         return;
@@ -37,24 +41,21 @@ pub(crate) fn register_metrics(node: &Arc<NodeInner>) {
         handler.gate.queued()
     });
     let last_health = LastHealth::default();
-    health_gauge(
-        "convoke.up",
-        "0 while the node is not ready because of this dependency, else 1",
-        &last_health,
-        {
-            let name = name.clone();
-            move |health, to| {
-                // A handler that fails is told by its own metrics.
-                let is_handler = |one: &Dependency| {
-                    matches!(ProblemKind::of(&one.name, one.needed), ProblemKind::Handler(_))
-                };
-                for one in health.dependencies.iter().filter(|one| !is_handler(one)) {
-                    let up = f64::from(u8::from(!one.needed || one.problem.is_none()));
-                    to.observe(up, &[name.clone(), KeyValue::new("dependency", one.name.clone())]);
-                }
-            }
-        },
-    );
+    let (id, about) = (name.clone(), "0 while the node is not ready because of this dependency, else 1");
+    health_gauge("convoke.up", about, &last_health, move |health, to| {
+        // A failing handler has its own metrics.
+        for one in health.dependencies.iter().filter(|one| !matches!(one.subject, Subject::Handler(_))) {
+            let up = f64::from(u8::from(!one.needed || one.problem.is_none()));
+            to.observe(up, &[id.clone(), KeyValue::new("dependency", one.name.clone())]);
+        }
+    });
+    let (id, about) = (name.clone(), "health entries that have a problem with this code");
+    health_gauge("convoke.problems", about, &last_health, move |health, to| {
+        for code in ProblemCode::ALL {
+            let entries = health.dependencies.iter().filter(|one| one.codes.contains(code)).count();
+            to.observe(entries as f64, &[id.clone(), KeyValue::new("code", *code)]);
+        }
+    });
     let outbox = |metric, about, value: fn(&crate::runtime::outbox::OutboxLag) -> f64| {
         let name = [name.clone()];
         health_gauge(metric, about, &last_health, move |health, to| {
@@ -70,8 +71,8 @@ pub(crate) fn register_metrics(node: &Arc<NodeInner>) {
         "outbox messages quarantined because the broker rejects them permanently",
         |lag| lag.set_aside as f64,
     );
-    super::backlog::register(node);
-    super::projections::register(node);
+    backlog::register(node);
+    projections::register(node);
     tokio::spawn(ask(Arc::downgrade(node), last_health));
 }
 
@@ -107,14 +108,14 @@ fn health_gauge(
     METER.f64_observable_gauge(metric).with_description(about).with_callback(observe).build();
 }
 
-/// Asks a node how it is, again and again, until it is gone.
+/// Checks a node's health periodically until it stops.
 async fn ask(node: Weak<NodeInner>, last_health: LastHealth) {
     while let Some(asked) = node.upgrade() {
         if asked.is_stopping() {
             break;
         }
         let health = asked.health().await;
-        drop(asked); // the node lives no longer for this
+        drop(asked); // the pause must not keep the node alive
         *last_health.lock() = Some(health);
         sleep(ASK_EVERY).await;
     }

@@ -1,0 +1,164 @@
+//! The state that all tasks of a running node share. `health`, `report` and `lifecycle` read it, and it imports none of them.
+mod activity;
+mod failing_handlers;
+mod health_check;
+mod recent_runs;
+mod stream_gaps;
+mod waiting_events;
+
+use std::{
+    collections::{HashMap, HashSet},
+    ops::Deref,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::SystemTime,
+};
+
+use jiff::Timestamp;
+use tokio::{sync::watch, time::Instant};
+use tracing::warn;
+
+use crate::{
+    backend::{coordinator::leadership::Fence, forward::ForwardedRequests},
+    message::{Invalid, envelope::Envelope},
+    runtime::{
+        claim::Leases,
+        dispatch::{EndpointServer, HandlerEndpoint, HandlerInfo},
+        fresh::FreshViews,
+        leading::NodeLeadership,
+        limits::ExclusiveKeys,
+        live::LiveListeners,
+        mediator::RetryBudget,
+        metrics::CallMetrics,
+        projection::Projections,
+        shared::NodeShared,
+    },
+};
+
+pub(crate) use activity::NodeActivity;
+pub(crate) use failing_handlers::{EventFate, FailingHandlers};
+pub(crate) use health_check::{HealthCheck, LastFine};
+pub(crate) use stream_gaps::StreamGaps;
+pub(crate) use waiting_events::{NodeBacklogs, WaitCause, WaitingEvents};
+
+/// The parts that all tasks of a running node share.
+pub(crate) struct NodeInner {
+    pub(crate) shared: NodeShared,
+    /// True if anything here needs the stores.
+    pub(crate) needs_stores: bool,
+    /// The checks that the application added.
+    pub(crate) health_checks: Vec<HealthCheck>,
+    pub(crate) last_fine: LastFine,
+    pub(crate) failing: FailingHandlers,
+    pub(crate) gaps: StreamGaps,
+    pub(crate) backlogs: NodeBacklogs,
+    /// Handlers of commands and queries, by wire name.
+    pub(crate) endpoints: HashMap<&'static str, Arc<HandlerEndpoint>>,
+    pub(crate) leases: Arc<Leases>,
+    pub(crate) exclusive_keys: ExclusiveKeys,
+    pub(crate) activity: NodeActivity,
+    pub(crate) budget: RetryBudget,
+    pub(crate) callers: CallMetrics,
+    /// The names of the headers that are propagated, in lower case.
+    pub(crate) carried: Vec<String>,
+    pub(crate) live: LiveListeners,
+    /// The wire names of the events that workflows wait for.
+    pub(crate) awaited: HashSet<&'static str>,
+    /// The node's part in its cluster, when it belongs to one.
+    pub(crate) leading: Option<NodeLeadership>,
+    /// True until the views have handled everything that their stream held at the start.
+    pub(crate) replaying: AtomicBool,
+    /// `None` unless a fresh query waits for the views.
+    pub(crate) fresh_views: Option<FreshViews>,
+    pub(crate) projections: Projections,
+    /// The publication time of the oldest event that the views received, if the stream has dropped older ones.
+    pub(crate) views_begin: OnceLock<String>,
+    /// Serves the requests that other nodes forward to this node as their leader.
+    pub(crate) forwarded: OnceLock<ForwardedRequests>,
+    /// True once the node reports that it is stopping, which can precede the shutdown.
+    pub(crate) announced: watch::Sender<bool>,
+    /// True once the node no longer waits for running handlers.
+    pub(crate) drained: AtomicBool,
+}
+
+impl NodeInner {
+    /// This node's own handler of a request, unless another node can do it and this one cannot now, or a test wants
+    /// everything to travel.
+    pub(crate) fn own_server(self: &Arc<Self>, name: &str) -> Option<EndpointServer> {
+        let endpoint = self.endpoints.get(name)?;
+        let here = !self.encodes_always() && !endpoint.awaits_read_model(self);
+        here.then(|| EndpointServer::new(self.clone(), endpoint.clone()))
+    }
+
+    /// This node's own handler of a request, while the node has left its queue groups and waits for running handlers.
+    pub(crate) fn draining_server(self: &Arc<Self>, name: &str) -> Option<EndpointServer> {
+        let endpoint = self.endpoints.get(name)?;
+        let is_draining = self.is_stopping() && !self.drained.load(Ordering::Acquire);
+        is_draining.then(|| EndpointServer::new(self.clone(), endpoint.clone()))
+    }
+
+    /// Returns `true` if the bus wants everything to travel, as a test's does.
+    fn encodes_always(&self) -> bool {
+        self.transport.in_process().is_some_and(crate::in_process::InProcess::encodes)
+    }
+
+    /// Rejects a command or query that needs a tenant and has none. The tick of a schedule belongs to no tenant.
+    #[inline]
+    pub(crate) fn check_tenant(
+        &self,
+        handler: &HandlerInfo,
+        envelope: Option<&Envelope>,
+    ) -> Result<(), Invalid> {
+        if self.tenant_header.is_none() || handler.options.schedule.is_some() {
+            return Ok(());
+        }
+        self.required_tenant(|name| envelope?.headers.get(name)).map(drop)
+    }
+
+    /// Returns `true` if this is the wire name of one of this node's schedules.
+    pub(crate) fn is_tick(&self, command: &str) -> bool {
+        self.endpoints.get(command).is_some_and(|endpoint| endpoint.info.options.schedule.is_some())
+    }
+
+    pub(crate) fn views_begin_at(&self, oldest: SystemTime) {
+        let oldest = Timestamp::try_from(oldest).unwrap_or_default().strftime("%FT%TZ").to_string();
+        warn!(oldest, "the views are missing older events, which the stream no longer retains");
+        let _ = self.views_begin.set(oldest); // a later look cannot bring them back
+    }
+
+    pub(crate) fn views_caught_up(&self) {
+        self.replaying.store(false, Ordering::Release);
+    }
+
+    /// Returns `true` while the views are being replayed.
+    pub(crate) fn is_replaying(&self) -> bool {
+        self.replaying.load(Ordering::Acquire)
+    }
+
+    pub(super) fn stop(&self) {
+        self.announced.send_replace(true);
+        self.stopping.send_replace(true);
+    }
+
+    /// The fence of this node when it leads now.
+    pub(crate) async fn fence(&self, deadline: Instant) -> Option<Fence> {
+        let leading = self.leading.as_ref()?;
+        let term = leading.watch().borrow().term()?;
+        leading.confirm(term, deadline).await.ok()
+    }
+
+    /// Returns `true` if this node still leads in the term, as far as it knows.
+    pub(crate) fn leads_in(&self, term: u64) -> bool {
+        self.leading.as_ref().is_some_and(|leading| leading.leads_in(term))
+    }
+}
+
+impl Deref for NodeInner {
+    type Target = NodeShared;
+
+    fn deref(&self) -> &NodeShared {
+        &self.shared
+    }
+}
