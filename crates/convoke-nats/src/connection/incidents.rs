@@ -1,16 +1,14 @@
-//! What went wrong and was borne: counted, and told for a while.
+//! Incidents that the client handled. They are counted, and the node's health shows the latest of each kind.
 
 use std::{
-    collections::BTreeMap,
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
-use convoke_core::backend::sync::Mutex;
-use tokio::time::Instant;
+use convoke_core::backend::{RecentProblems, Shown};
 
-/// For how long a node's health speaks of what happened.
-const TOLD_FOR: Duration = Duration::from_secs(60);
+/// How long health shows an incident.
+const SHOWN_FOR: Duration = Duration::from_secs(60);
 const KINDS: usize = 7;
 
 /// Counts of incidents since the transport was created, for a metrics exporter.
@@ -63,7 +61,7 @@ pub(crate) enum IncidentKind {
 #[derive(Debug, Default)]
 pub(crate) struct RecentIncidents {
     counts: [AtomicU64; KINDS],
-    told: Mutex<BTreeMap<IncidentKind, (Instant, String)>>,
+    recent: RecentProblems<IncidentKind, String>,
 }
 
 impl RecentIncidents {
@@ -71,18 +69,15 @@ impl RecentIncidents {
         self.counts[trouble as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Counts it, and has the node's health tell it: what happened and what to do, as a sentence.
+    /// Counts an incident and shows it in health. The sentence says what happened and what to do.
     pub(crate) fn tell(&self, trouble: IncidentKind, sentence: impl Into<String>) {
         self.count(trouble);
-        let mut told = self.told.lock();
-        told.insert(trouble, (Instant::now(), sentence.into()));
+        self.recent.report(trouble, sentence.into(), Shown::For(SHOWN_FOR));
     }
 
-    /// The incidents of late.
+    /// The incidents that health shows now.
     pub(crate) fn lately(&self) -> Vec<String> {
-        let mut told = self.told.lock();
-        told.retain(|_, (at, _)| at.elapsed() < TOLD_FOR);
-        told.values().map(|(_, sentence)| sentence.clone()).collect()
+        self.recent.shown(|_, sentence| sentence.clone())
     }
 
     pub(crate) fn counters(&self) -> Counters {
@@ -104,12 +99,12 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn what_happened_is_told_for_a_minute_and_counted_for_ever() {
+    async fn an_incident_is_shown_for_a_minute_and_stays_counted() {
         let troubles = RecentIncidents::default();
         troubles.tell(IncidentKind::NoRoom, "the stream is full");
         troubles.tell(IncidentKind::NoRoom, "the stream is still full");
         assert_eq!(troubles.lately(), ["the stream is still full"]);
-        tokio::time::advance(TOLD_FOR).await;
+        tokio::time::advance(SHOWN_FOR).await;
         assert_eq!(troubles.lately(), Vec::<String>::new());
         assert_eq!(troubles.counters(), Counters { no_room: 2, ..Counters::default() });
     }

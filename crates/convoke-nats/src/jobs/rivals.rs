@@ -2,9 +2,9 @@
 //!
 //! That is normal while a command moves. Otherwise it is a mistake: a command that is sent reaches both services.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
-use tokio::time::Instant;
+use convoke_core::backend::{RecentProblems, Shown};
 
 /// The interval at which a node repeats which commands it shares with another service.
 pub(super) const REPEAT_EVERY: Duration = Duration::from_secs(10);
@@ -13,36 +13,33 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// Services that are remembered.
 const SERVICES_MAX: usize = 64;
 
-/// One of the shared commands for each service, and when it was last announced.
+/// One of the shared commands for each service.
 #[derive(Debug, Default)]
-pub(super) struct RivalServices(BTreeMap<String, (&'static str, Instant)>);
+pub(super) struct RivalServices(RecentProblems<String, &'static str>);
 
 impl RivalServices {
     /// Records that a service handles a command too. Returns `true` if the service was not known.
     pub(super) fn heard(&mut self, service: &str, command: &'static str) -> bool {
-        self.expire();
-        let fits = self.0.len() < SERVICES_MAX || self.0.contains_key(service);
-        fits && self.0.insert(service.to_owned(), (command, Instant::now())).is_none()
+        let matches = self.0.shown(|known, _| known == service);
+        let is_known = matches.contains(&true);
+        let fits = is_known || matches.len() < SERVICES_MAX;
+        if fits {
+            self.0.report(service.to_owned(), command, Shown::For(SILENCE_MAX));
+        }
+        fits && !is_known
     }
 
-    pub(super) fn commands(&mut self) -> Vec<&'static str> {
-        self.expire();
-        self.0.values().map(|(command, _)| *command).collect()
+    pub(super) fn commands(&self) -> Vec<&'static str> {
+        self.0.shown(|_, command| *command)
     }
 
-    pub(super) fn warnings(&mut self) -> Vec<String> {
-        self.expire();
-        let warning = |(service, (command, _)): (&String, &(&str, Instant))| {
+    pub(super) fn warnings(&self) -> Vec<String> {
+        self.0.shown(|service, command| {
             format!(
                 "the service {service} also handles `{command}`, so both services receive it when it is sent; \
                  remove the handler from one of them"
             )
-        };
-        self.0.iter().map(warning).collect()
-    }
-
-    fn expire(&mut self) {
-        self.0.retain(|_, (_, heard)| heard.elapsed() < SILENCE_MAX);
+        })
     }
 }
 
