@@ -1,15 +1,18 @@
 //! The interface to a message broker: requests, events, enqueued commands and dead letters.
 
 mod catch_up;
+mod consume;
 mod delayed;
+mod error;
+mod message;
+mod partition;
 mod reader;
+mod serve;
 mod stream;
 mod window;
 
 use std::{
     any::Any,
-    fmt,
-    ops::RangeInclusive,
     sync::Arc,
     time::{Duration, SystemTime},
 };
@@ -18,13 +21,12 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::{
-    BoxError, BoxFuture,
+    BoxFuture,
     backend::{
-        dead_letter::{DeadLetter, DeadLetters, Replay},
+        dead_letter::{DeadLetter, DeadLetters},
         pairing::BrokerPairing,
         report::{Backlogs, NodeAnswer, NodeInspector, NodeQuestion},
     },
-    message::{Invalid, MessageKind, error::DeliveryError, start_error::Error},
 };
 
 pub use super::parking::{PARKED_MAX, ParkingKey, ParkingState, ParkingStore};
@@ -37,9 +39,14 @@ pub use crate::{
     },
 };
 pub use catch_up::CatchUpRounds;
+pub use consume::{Consume, ConsumeSpec, Settled, Subscription};
 pub use delayed::{DelayedCommand, DelayedPage};
+pub use error::{TransportError, TransportErrorKind};
+pub use message::{Incoming, Outgoing, Receipt};
+pub use partition::{PARTITION_UNKEYED, PARTITIONS, partition_of};
 pub use reader::{EventRange, EventReader, ReadEvent};
-pub use stream::{ResumePoint, StreamGap, StreamMark, StreamNotice};
+pub use serve::{Response, Serve, ServeSpec};
+pub use stream::{Position, ResumePoint, StreamGap, StreamMark, StreamNotice};
 pub use window::{InFlightPlace, InFlightWindow};
 
 /// Delivers messages between nodes. Each node has its own transport value.
@@ -291,206 +298,6 @@ pub struct NodeIdentity {
     pub node: String,
 }
 
-/// An outgoing message.
-#[derive(Debug, Clone)]
-pub struct Outgoing {
-    /// The wire name of the message.
-    pub name: &'static str,
-    /// The kind of the message.
-    pub kind: MessageKind,
-    /// The partition of its key, below [`PARTITIONS`], or [`PARTITION_UNKEYED`].
-    pub partition: u8,
-    /// The payload.
-    pub payload: Payload,
-    /// The message's metadata.
-    pub envelope: Envelope,
-}
-
-/// The number of partitions. Keys are hashed to this many subjects.
-pub const PARTITIONS: u8 = 64;
-
-/// The partition of messages without a key.
-///
-/// They have no order to preserve, so they share one subject. That is cheaper for the server to filter than
-/// 64 subjects.
-pub const PARTITION_UNKEYED: u8 = 64;
-
-/// A received message.
-#[derive(Debug, Clone)]
-pub struct Incoming {
-    /// The wire name of the message.
-    pub name: Arc<str>,
-    /// The payload.
-    pub payload: Payload,
-    /// The message's metadata.
-    pub envelope: Envelope,
-    /// When the message arrived, before it entered any of Convoke's queues.
-    pub received: Instant,
-    /// The message's position in its stream. `None` for requests.
-    pub position: Option<Position>,
-    /// When the stream stored the message. For an enqueued command, this is when it was due.
-    pub stored: Option<SystemTime>,
-}
-
-/// The position of a message in a stream.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Position {
-    /// The stream's creation time in nanoseconds. It distinguishes a stream from a recreated one.
-    pub epoch: u64,
-    /// The sequence number. It increases with each message, and may have gaps.
-    pub sequence: u64,
-}
-
-/// The broker's confirmation that it stored a message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Receipt {
-    /// The number of the message in the stream.
-    pub sequence: u64,
-    /// True if the message was already stored.
-    pub duplicate: bool,
-}
-
-/// The response to a request.
-#[derive(Debug)]
-pub enum Response {
-    /// The handler replied.
-    Replied {
-        /// The reply.
-        payload: Payload,
-        /// True if this is the stored outcome of an earlier request.
-        replayed: bool,
-    },
-    /// The handler rejected the request.
-    Rejected {
-        /// The rejection.
-        payload: Payload,
-        /// True if this is the stored outcome of an earlier request.
-        replayed: bool,
-    },
-    /// The request failed.
-    Failed(DeliveryError),
-}
-
-/// Handles requests that a transport received.
-pub trait Serve: Any + Send + Sync {
-    /// Handles one request. If the handler's queue is full, it returns `Overloaded` instead of waiting.
-    ///
-    /// The transport may poll the future once in its receive loop, and move it to a task if it is not ready.
-    fn serve(&self, incoming: Incoming) -> BoxFuture<'static, Response>;
-}
-
-/// Handles events that a transport received.
-pub trait Consume: Send + Sync + 'static {
-    /// Runs every local handler for one event, including retries. The order of the calls determines the order
-    /// of events.
-    fn consume(&self, incoming: Incoming) -> BoxFuture<'static, Settled>;
-    /// Handles one event as [`consume`](Self::consume) does, but does not wait for the node's checkpoint. Acknowledge
-    /// the event only after a [`save_checkpoint`](Self::save_checkpoint), called after this future ended, returns [`Settled::Done`].
-    /// A transport uses the two to wait once for many events. A wrapper forwards both, or neither.
-    fn consume_before_checkpoint(&self, incoming: Incoming) -> BoxFuture<'static, Settled> {
-        self.consume(incoming)
-    }
-    /// Saves the node's checkpoint, including all events handled so far. Returns [`Settled::HandBack`] if it
-    /// was not saved.
-    fn save_checkpoint(&self) -> BoxFuture<'static, Settled> {
-        Box::pin(std::future::ready(Settled::Done))
-    }
-    /// Runs the named handler for a replayed dead letter. The message, including its position, is the same as
-    /// when it was dead-lettered.
-    fn replay(&self, incoming: Incoming, replay: Replay) -> BoxFuture<'static, Settled> {
-        drop(replay);
-        self.consume(incoming)
-    }
-    /// Reports that the stream has discarded its oldest events, so a view lacks events published before this
-    /// time.
-    fn begins_at(&self, oldest: SystemTime) {
-        let _ = oldest;
-    }
-    /// Reports that these stream positions, between two delivered events, hold nothing for the consumer.
-    ///
-    /// For a view, the transport also reports each unreadable message that it settles without calling `consume`, at once and
-    /// in stream order. Fresh queries would otherwise wait for it.
-    fn passed_over(&self, epoch: u64, places: RangeInclusive<u64>) {
-        let _ = (epoch, places);
-    }
-    /// Reports that all events stored before the consumer started have been handled.
-    fn caught_up(&self) {}
-    /// Returns the position at which the node's checkpoint resumes, or `None` if there is no checkpoint.
-    ///
-    /// A durable transport calls this at each attach, and resumes from this position or its own, whichever is lower. A
-    /// wrapper forwards this method, [`needs_resume`](Self::needs_resume) and [`notice`](Self::notice) together.
-    fn resume_point(&self) -> BoxFuture<'static, Option<ResumePoint>> {
-        Box::pin(std::future::ready(None))
-    }
-    /// Returns the names of the consumer's handlers. They differ between the members of a group during a deployment, and the
-    /// transport then prefers a member that has all of them.
-    fn handlers(&self) -> Vec<String> {
-        Vec::new()
-    }
-    /// Returns the limit on unsettled events, if the consumer raises it while events wait. A wrapper forwards this method.
-    ///
-    /// A transport that ignores it keeps to [`ConsumeSpec::in_flight_max`], and that many waiting events stop all others.
-    fn window(&self) -> Option<InFlightWindow> {
-        None
-    }
-    /// Returns `true` if the checkpoint has moved back. Events are requeued until the transport attaches again.
-    fn needs_resume(&self) -> bool {
-        false
-    }
-    /// Reports a change in the consumer's stream position. [`save_checkpoint`](Self::save_checkpoint) makes it durable.
-    fn notice(&self, notice: StreamNotice) {
-        let _ = notice;
-    }
-}
-
-/// How the transport should settle a consumed event.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Settled {
-    /// Acknowledge the event. Every handler has handled or dead-lettered it.
-    #[doc(alias = "ack")]
-    Done,
-    /// The event was not handled. Requeue it immediately for a node that can handle it.
-    #[doc(alias = "nack", alias = "requeue")]
-    HandBack,
-}
-
-/// A queue group to join.
-#[derive(Debug, Clone)]
-pub struct ServeSpec {
-    /// The wire name.
-    pub name: &'static str,
-    /// A command or a query.
-    pub kind: MessageKind,
-    /// The maximum number of requests queued between the socket and the handler. Further requests fail with
-    /// `Overloaded`.
-    pub queue_max: usize,
-}
-
-/// A consumer to start.
-#[derive(Debug, Clone)]
-pub struct ConsumeSpec {
-    /// Determines which nodes receive each event.
-    pub subscription: Subscription,
-    /// The wire names to subscribe to.
-    pub names: Vec<&'static str>,
-    /// The maximum number of unsettled events passed to [`Consume`]. For enqueued commands, the limit applies
-    /// to each wire name. [`Consume::window`] can raise it.
-    pub in_flight_max: usize,
-}
-
-/// Determines which nodes receive each event or enqueued command.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Subscription {
-    /// This node receives every event, including those published while it was down.
-    Node,
-    /// The event goes to one node of a group.
-    Group(String),
-    /// This node receives every event in the stream, at every start.
-    View,
-    /// The command goes to one node that has its handler, in any service, and is removed when it is settled.
-    Jobs,
-}
-
 /// A summary of the in-flight work during a shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LeaveReport {
@@ -517,112 +324,4 @@ pub enum TransportHealth {
     Down(String),
     /// The transport has failed permanently. The node should stop with this message.
     Failed(String),
-}
-
-/// A transport operation failed.
-#[derive(Debug)]
-pub struct TransportError {
-    kind: TransportErrorKind,
-    source: Option<BoxError>,
-}
-
-/// The kind of a [`TransportError`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum TransportErrorKind {
-    /// No node serves the subject. The message was not delivered.
-    NoHandler,
-    /// The broker is unavailable. The message was not delivered.
-    Unavailable,
-    /// The connection was lost after the message was written. It may have been delivered.
-    Disconnected,
-    /// No response arrived in time. The message may have been delivered.
-    TimedOut,
-    /// The message exceeds the transport's size limit. It was not delivered.
-    TooLarge,
-    /// A permanent configuration error, such as bad credentials, versions, names or limits.
-    Refused,
-    /// The dead letter of an unreadable message was not stored, because the remaining room is reserved for handlers.
-    NoRoom,
-}
-
-impl TransportError {
-    /// Creates an error of this kind from a string or an underlying error.
-    pub fn new(kind: TransportErrorKind, source: impl Into<BoxError>) -> Self {
-        Self { kind, source: Some(source.into()) }
-    }
-    /// Returns the kind of this error.
-    pub fn kind(&self) -> TransportErrorKind {
-        self.kind
-    }
-    /// Returns `true` if the message could not be encoded.
-    pub(crate) fn is_unencodable(&self) -> bool {
-        self.source.as_ref().is_some_and(|source| source.is::<crate::message::codec::CodecError>())
-    }
-}
-
-impl From<TransportErrorKind> for TransportError {
-    fn from(kind: TransportErrorKind) -> Self {
-        Self { kind, source: None }
-    }
-}
-
-impl fmt::Display for TransportError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let (TransportErrorKind::Refused, Some(source)) = (self.kind, &self.source) {
-            return source.fmt(f); // it is a whole sentence for the operator
-        }
-        f.write_str(match self.kind {
-            TransportErrorKind::NoHandler => "no handler",
-            TransportErrorKind::Unavailable => "broker unavailable",
-            TransportErrorKind::Disconnected => "connection lost while waiting",
-            TransportErrorKind::TimedOut => "no reply in time",
-            TransportErrorKind::TooLarge => "message too large",
-            TransportErrorKind::Refused => "refused",
-            TransportErrorKind::NoRoom => "no room",
-        })?;
-        self.source.as_ref().map_or(Ok(()), |source| write!(f, ": {source}"))
-    }
-}
-
-impl std::error::Error for TransportError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        self.source.as_ref().map(|source| &**source as _)
-    }
-}
-
-/// Returns the partition of a key: its FNV-1a hash modulo [`PARTITIONS`]. The result is the same on every
-/// node and in every version.
-///
-/// ```
-/// assert_eq!(convoke_core::backend::transport::partition_of("order-17"), 46);
-/// ```
-pub fn partition_of(key: &str) -> u8 {
-    let hash = key.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    });
-    u8::try_from(hash % u64::from(PARTITIONS)).expect("less than 64")
-}
-
-impl From<TransportError> for DeliveryError {
-    fn from(error: TransportError) -> Self {
-        match error.kind() {
-            TransportErrorKind::NoHandler => Self::NoHandler,
-            TransportErrorKind::Disconnected => Self::Disconnected,
-            TransportErrorKind::TimedOut => Self::TimedOut,
-            TransportErrorKind::TooLarge => Self::Invalid(Invalid::field("", error.to_string())),
-            TransportErrorKind::Refused if error.is_unencodable() => {
-                Self::Invalid(Invalid::field("", error.to_string()))
-            }
-            TransportErrorKind::Unavailable | TransportErrorKind::Refused | TransportErrorKind::NoRoom => {
-                Self::Unavailable(error.to_string())
-            }
-        }
-    }
-}
-
-impl From<TransportError> for Error {
-    fn from(error: TransportError) -> Self {
-        Self::start(error.to_string())
-    }
 }

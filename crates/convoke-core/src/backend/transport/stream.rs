@@ -1,7 +1,14 @@
 //! The stream positions and notices that a transport and a consumer exchange.
 use std::time::SystemTime;
 
-use super::Position;
+/// The position of a message in a stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Position {
+    /// The stream's creation time in nanoseconds. It distinguishes a stream from a recreated one.
+    pub epoch: u64,
+    /// The sequence number. It increases with each message, and may have gaps.
+    pub sequence: u64,
+}
 
 /// An event's position, with the time at which the broker stored it.
 ///
