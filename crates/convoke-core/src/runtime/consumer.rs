@@ -21,7 +21,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::SystemTime,
+    time::{SystemTime, UNIX_EPOCH},
 };
 
 use tracing::error;
@@ -31,7 +31,8 @@ use crate::{
     backend::{
         dead_letter::Replay,
         transport::{
-            Consume, InFlightWindow, Incoming, Position, ResumePoint, Settled, StreamNotice, Subscription,
+            Consume, InFlightWindow, Incoming, Position, ResumePoint, Settled, StreamMark, StreamNotice,
+            Subscription,
         },
     },
     message::{error::DeliveryError, payload::MessageBody},
@@ -45,7 +46,7 @@ use crate::{
     },
 };
 pub(crate) use attempt_end::AttemptEnd;
-use checkpoint::{EventPlace, NodeCheckpoint};
+use checkpoint::NodeCheckpoint;
 pub(crate) use forwarded::ForwardedAnswer;
 use key_order::{KeyOrder, KeyTicket};
 use lanes::EventLanes;
@@ -103,6 +104,11 @@ enum WorkDone {
 impl ArrivedMessage {
     fn from_stream(incoming: Incoming) -> Self {
         Self { incoming: Arc::new(incoming), replay: None, holds: false }
+    }
+
+    /// The message's position and time, as the checkpoint records them. `None` if it has no position.
+    fn mark(&self) -> Option<StreamMark> {
+        Some(StreamMark::new(self.incoming.position?, self.incoming.stored.unwrap_or(UNIX_EPOCH)))
     }
 
     /// Writes a log line about the message on this node. `handler` is empty when none had it.
@@ -193,9 +199,9 @@ impl ConsumerHandlers {
         arrived: &ArrivedMessage,
         entered: Result<EnteredMessage, DeliveryError>,
     ) -> Settled {
-        let marked = self.checkpoint.as_ref().zip(EventPlace::of(&arrived.incoming));
-        if let Some((checkpoint, place)) = marked
-            && !checkpoint.open(place, &self.node).await
+        let marked = self.checkpoint.as_ref().zip(arrived.mark());
+        if let Some((checkpoint, mark)) = marked
+            && !checkpoint.open(mark, &self.node).await
         {
             return Settled::HandBack;
         }
@@ -212,8 +218,8 @@ impl ConsumerHandlers {
         if stopping {
             return Settled::HandBack;
         }
-        if let Some((checkpoint, place)) = marked {
-            checkpoint.event_done(place);
+        if let Some((checkpoint, mark)) = marked {
+            checkpoint.event_done(mark);
         }
         self.note_handled(arrived);
         Settled::Done
@@ -275,9 +281,9 @@ impl ConsumerHandlers {
     }
 
     /// The checkpoint and the position that record a node's own handler as done. `None` for replays, groups, views and jobs.
-    fn checkpoint_of(&self, work: &HandlerWork) -> Option<(&NodeCheckpoint, EventPlace)> {
+    fn checkpoint_of(&self, work: &HandlerWork) -> Option<(&NodeCheckpoint, StreamMark)> {
         let checkpoint = self.checkpoint.as_ref().filter(|_| work.arrived.replay.is_none())?;
-        Some((checkpoint, EventPlace::of(&work.arrived.incoming)?))
+        Some((checkpoint, work.arrived.mark()?))
     }
 
     fn is_done(&self, work: &HandlerWork) -> bool {

@@ -13,7 +13,6 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep_until};
 use tracing::{error, warn};
 
-pub(super) use self::progress::EventPlace;
 use self::{
     group_commit::WriteTurns,
     progress::{Adopted, EncodedProgress, Progress},
@@ -22,7 +21,7 @@ use crate::{
     backend::{
         outbox::{CompletionRecord, StagedRow, Writes},
         store::StoreError,
-        transport::{ResumePoint, StreamNotice},
+        transport::{ResumePoint, StreamMark, StreamNotice},
     },
     base::sync::Mutex,
     runtime::{
@@ -84,7 +83,7 @@ enum StoredRecord {
 /// A handler whose own writes commit with the checkpoint. It counts as done only once they have.
 #[derive(Clone, Copy)]
 struct HandlerCommit<'a> {
-    place: EventPlace,
+    mark: StreamMark,
     handler: &'a str,
     rows: &'a [StagedRow],
     writes: &'a [Writes],
@@ -103,12 +102,12 @@ impl NodeCheckpoint {
     }
 
     /// Prepares for an event, and loads the record at the first one. Returns `false` if the event must be handed back.
-    pub(super) async fn open(&self, place: EventPlace, node: &NodeShared) -> bool {
+    pub(super) async fn open(&self, mark: StreamMark, node: &NodeShared) -> bool {
         if !self.load_once(node).await {
             return false;
         }
         let mut state = self.state();
-        state.progress.open(place);
+        state.progress.open(mark);
         !state.needs_resume
     }
 
@@ -188,21 +187,21 @@ impl NodeCheckpoint {
     }
 
     /// Returns `true` if the handler is done with the event.
-    pub(super) fn contains(&self, place: EventPlace, handler: &str) -> bool {
-        self.state().progress.contains(place, handler)
+    pub(super) fn contains(&self, mark: StreamMark, handler: &str) -> bool {
+        self.state().progress.contains(mark, handler)
     }
 
     /// Notes that the handler is done with the event.
-    pub(super) fn handler_done(&self, place: EventPlace, handler: &str) {
+    pub(super) fn handler_done(&self, mark: StreamMark, handler: &str) {
         let mut state = self.state();
-        state.progress.handler_done(place, handler);
+        state.progress.handler_done(mark, handler);
         state.changes += 1;
     }
 
     /// Notes that all handlers are done with the event.
-    pub(super) fn event_done(&self, place: EventPlace) {
+    pub(super) fn event_done(&self, mark: StreamMark) {
         let mut state = self.state();
-        state.progress.event_done(place);
+        state.progress.event_done(mark);
         state.changes += 1;
     }
 
@@ -220,7 +219,7 @@ impl NodeCheckpoint {
     /// means that the node stops.
     pub(super) async fn add_staged(
         &self,
-        place: EventPlace,
+        mark: StreamMark,
         handler: &str,
         staging: &StagedMessages,
         at_once: bool,
@@ -229,14 +228,14 @@ impl NodeCheckpoint {
         let rows = rows_of(staging)?;
         if !staging.writes.is_empty() {
             return self
-                .commit(HandlerCommit { place, handler, rows: &rows, writes: &staging.writes }, node)
+                .commit(HandlerCommit { mark, handler, rows: &rows, writes: &staging.writes }, node)
                 .await;
         }
         {
             // Under one lock, so that no write takes the handler without its rows.
             let mut state = self.state();
             state.rows.extend(rows);
-            state.progress.handler_done(place, handler);
+            state.progress.handler_done(mark, handler);
             state.changes += 1;
         }
         if !at_once || self.save(node).await {
@@ -253,7 +252,7 @@ impl NodeCheckpoint {
         node: &NodeShared,
     ) -> Result<RecordedUnit, CommitError> {
         let _turn = self.turns.lock_for_handler().await;
-        if self.needs_resume() || self.contains(commit.place, commit.handler) {
+        if self.needs_resume() || self.contains(commit.mark, commit.handler) {
             return Err(CommitError::Conflict); // an earlier write found another record in the store
         }
         loop {
@@ -319,7 +318,7 @@ impl NodeCheckpoint {
     ) -> Result<RecordedUnit, CommitError> {
         let (changes, mut rows, EncodedProgress { bytes, expected }) = {
             let mut state = self.state();
-            let with = commit.map(|commit| (commit.place, commit.handler));
+            let with = commit.map(|commit| (commit.mark, commit.handler));
             (state.changes, state.rows.clone(), state.progress.encode(self.ranges_written_min, with))
         };
         let (scope, shared_rows) = (&*self.scope, rows.len());
@@ -368,7 +367,7 @@ impl NodeCheckpoint {
         let mut state = self.state();
         state.progress.saved(version);
         if let Some(commit) = commit {
-            state.progress.handler_done(commit.place, commit.handler);
+            state.progress.handler_done(commit.mark, commit.handler);
         }
         let many = changes.saturating_sub(state.written) >= CHANGES_MANY;
         state.next_write = many.then(|| Instant::now() + WRITE_PAUSE);

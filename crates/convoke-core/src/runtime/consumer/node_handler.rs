@@ -1,10 +1,7 @@
 //! Runs a handler that every node has, and records it in the node's checkpoint.
-use super::{
-    ConsumerHandlers, HandlerWork, WorkDone,
-    checkpoint::{EventPlace, NodeCheckpoint},
-    retry::RunsEnded,
-};
+use super::{ConsumerHandlers, HandlerWork, WorkDone, checkpoint::NodeCheckpoint, retry::RunsEnded};
 use crate::{
+    backend::transport::StreamMark,
     message::outcome::Fault,
     runtime::{claim::Conflicts, outbox::CommitError, shared::AWAY_PAUSE, staging::StagedMessages},
     workflow::EndedSteps,
@@ -14,7 +11,7 @@ impl ConsumerHandlers {
     /// A handler of every node: its checkpoint, and with the checkpoint what it staged.
     pub(super) async fn handle_on_node(
         &self,
-        marked: (&NodeCheckpoint, EventPlace),
+        marked: (&NodeCheckpoint, StreamMark),
         work: &HandlerWork,
     ) -> WorkDone {
         let Some(slot) = self.lanes.slot(work).await else { return WorkDone::Stopping };
@@ -38,11 +35,11 @@ impl ConsumerHandlers {
     /// Removes the steps of a node's own handler, once its checkpoint says that it is done.
     async fn forget_steps_on_node(
         &self,
-        (checkpoint, place): (&NodeCheckpoint, EventPlace),
+        (checkpoint, mark): (&NodeCheckpoint, StreamMark),
         work: &HandlerWork,
         steps: EndedSteps,
     ) {
-        checkpoint.handler_done(place, work.title());
+        checkpoint.handler_done(mark, work.title());
         if checkpoint.save(&self.node).await {
             steps.forget(&self.node).await;
         }
@@ -51,7 +48,7 @@ impl ConsumerHandlers {
     /// Stores what the handler staged with its checkpoint, and runs it again when another writer was faster.
     async fn record_staged(
         &self,
-        (checkpoint, place): (&NodeCheckpoint, EventPlace),
+        (checkpoint, mark): (&NodeCheckpoint, StreamMark),
         work: &HandlerWork,
         mut ended: RunsEnded,
         mut staging: StagedMessages,
@@ -59,7 +56,7 @@ impl ConsumerHandlers {
         let mut conflicts = Conflicts::default();
         while !staging.is_empty() {
             work.endpoint().note_staged();
-            match checkpoint.add_staged(place, work.title(), &staging, work.shared, &self.node).await {
+            match checkpoint.add_staged(mark, work.title(), &staging, work.shared, &self.node).await {
                 Ok(recorded) => {
                     self.node.relay_rows(recorded).await;
                     return WorkDone::Handled;
@@ -79,7 +76,7 @@ impl ConsumerHandlers {
             if checkpoint.needs_resume() {
                 return WorkDone::Stopping; // earlier events of its key may have to be handled again first
             }
-            if checkpoint.contains(place, work.title()) {
+            if checkpoint.contains(mark, work.title()) {
                 work.count_repeat();
                 return WorkDone::Handled; // by another process of this node, while this one stood still
             }

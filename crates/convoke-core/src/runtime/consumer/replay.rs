@@ -7,9 +7,7 @@ use crate::{
     message::error::DeliveryError,
 };
 
-use super::{
-    ArrivedMessage, ConsumerHandlers, EnteredMessage, HandlerWork, WorkDone, checkpoint::EventPlace,
-};
+use super::{ArrivedMessage, ConsumerHandlers, EnteredMessage, HandlerWork, WorkDone};
 
 impl ArrivedMessage {
     /// Returns `true` if this handler is to have the replay.
@@ -68,13 +66,11 @@ impl ConsumerHandlers {
     pub(super) async fn handle_replay(&self, work: &HandlerWork) -> WorkDone {
         let (identity, handler, arrived) = (&self.node.identity, work.title(), &work.arrived);
         let for_all = arrived.replay.as_ref().is_some_and(|replay| replay.handler.is_empty());
-        if let (true, Some(checkpoint), Some(place)) =
-            (for_all, &self.checkpoint, EventPlace::of(&arrived.incoming))
-        {
+        if let (true, Some(checkpoint), Some(mark)) = (for_all, &self.checkpoint, arrived.mark()) {
             if !checkpoint.load_once(&self.node).await {
                 return WorkDone::Stopping;
             }
-            if checkpoint.contains(place, handler) {
+            if checkpoint.contains(mark, handler) {
                 return WorkDone::Handled;
             }
         }

@@ -13,7 +13,7 @@ use super::ranges::NumberRanges;
 use crate::{
     backend::{
         format::{NewerFormat, RecordFormat, UnknownFields},
-        transport::{Incoming, Position, ResumePoint, StreamMark},
+        transport::{Position, ResumePoint, StreamMark},
     },
     message::codec::{Codec, Limits},
 };
@@ -47,13 +47,6 @@ pub(super) struct Progress {
     newest: Option<(u64, u64)>,
     replaced: Option<ReplacedEvents>,
     unknown: UnknownFields,
-}
-
-/// An event's position, with its timestamp in nanoseconds.
-#[derive(Debug, Clone, Copy)]
-pub(in crate::runtime::consumer) struct EventPlace {
-    position: Position,
-    stored: u64,
 }
 
 /// Events that the stream has lost. Handlers may still be running for them, and must not mark their successors as done.
@@ -100,12 +93,6 @@ pub(super) enum Adopted {
     Unreadable,
     /// A record of a newer release. Its version is not taken over, so no write can replace it.
     Newer(NewerFormat),
-}
-
-impl EventPlace {
-    pub(in crate::runtime::consumer) fn of(incoming: &Incoming) -> Option<Self> {
-        Some(Self { position: incoming.position?, stored: incoming.stored.map_or(0, nanos) })
-    }
 }
 
 impl Progress {
@@ -156,11 +143,11 @@ impl Progress {
     }
 
     /// Encodes the record. `with` is a handler that counts as done only if this very write succeeds.
-    pub(super) fn encode(&mut self, ranges_min: usize, with: Option<(EventPlace, &str)>) -> EncodedProgress {
+    pub(super) fn encode(&mut self, ranges_min: usize, with: Option<(StreamMark, &str)>) -> EncodedProgress {
         self.advance();
         let mut partial = Cow::Borrowed(&self.partial);
-        if let Some((place, handler)) = with.filter(|(place, _)| self.is_current(*place)) {
-            partial.to_mut().entry(place.position.sequence).or_default().insert(handler.into());
+        if let Some((mark, handler)) = with.filter(|(mark, _)| self.is_current(*mark)) {
+            partial.to_mut().entry(mark.position.sequence).or_default().insert(handler.into());
         }
         let Self { epoch, timeline, next, newest, .. } = *self;
         // The events from `next` on are delivered again after a restart, however many gaps waiting events have left among them.
@@ -187,14 +174,14 @@ impl Progress {
     }
 
     /// Notes that an event has arrived.
-    pub(super) fn open(&mut self, place: EventPlace) {
-        let Position { epoch, sequence } = place.position;
+    pub(super) fn open(&mut self, mark: StreamMark) {
+        let Position { epoch, sequence } = mark.position;
         if epoch != self.epoch && self.replaced.is_none_or(|replaced| replaced.epoch != epoch) {
             self.replace(Position { epoch, sequence: 0 });
             self.next = None; // this transport does not say where it starts
         }
-        if self.is_current(place) {
-            self.newest = self.newest.max(Some((sequence, place.stored)));
+        if self.is_current(mark) {
+            self.newest = self.newest.max(Some((sequence, nanos(mark.stored))));
         }
     }
 
@@ -249,32 +236,32 @@ impl Progress {
     }
 
     /// Returns `true` if the event is still the one at its position.
-    fn is_current(&self, EventPlace { position, stored }: EventPlace) -> bool {
+    fn is_current(&self, StreamMark { position, stored }: StreamMark) -> bool {
         match self.replaced {
-            Some(replaced) if replaced.epoch == position.epoch && stored <= replaced.stored_until => {
+            Some(replaced) if replaced.epoch == position.epoch && nanos(stored) <= replaced.stored_until => {
                 position.sequence < replaced.from
             }
             _ => position.epoch == self.epoch,
         }
     }
 
-    pub(super) fn contains(&self, place: EventPlace, handler: &str) -> bool {
-        let sequence = place.position.sequence;
+    pub(super) fn contains(&self, mark: StreamMark, handler: &str) -> bool {
+        let sequence = mark.position.sequence;
         let is_done = self.done.contains(sequence)
             || self.partial.get(&sequence).is_some_and(|done| done.contains(handler));
-        is_done && self.is_current(place)
+        is_done && self.is_current(mark)
     }
 
-    pub(super) fn handler_done(&mut self, place: EventPlace, handler: &str) {
-        if self.is_current(place) {
-            self.partial.entry(place.position.sequence).or_default().insert(handler.into());
+    pub(super) fn handler_done(&mut self, mark: StreamMark, handler: &str) {
+        if self.is_current(mark) {
+            self.partial.entry(mark.position.sequence).or_default().insert(handler.into());
         }
     }
 
-    pub(super) fn event_done(&mut self, place: EventPlace) {
-        if self.is_current(place) {
-            self.partial.remove(&place.position.sequence);
-            self.done.insert(place.position.sequence);
+    pub(super) fn event_done(&mut self, mark: StreamMark) {
+        if self.is_current(mark) {
+            self.partial.remove(&mark.position.sequence);
+            self.done.insert(mark.position.sequence);
         }
     }
 

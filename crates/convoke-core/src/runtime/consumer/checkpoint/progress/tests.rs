@@ -7,13 +7,17 @@ fn at(sequence: u64) -> Position {
     Position { epoch: EPOCH, sequence }
 }
 
-/// An event that was stored before any restore.
-fn old(sequence: u64) -> EventPlace {
-    EventPlace { position: at(sequence), stored: sequence }
+fn stored_at(position: Position, nanos: u64) -> StreamMark {
+    StreamMark::new(position, UNIX_EPOCH + Duration::from_nanos(nanos))
 }
 
-fn new(sequence: u64) -> EventPlace {
-    EventPlace { position: at(sequence), stored: 1000 + sequence }
+/// An event that was stored before any restore.
+fn old(sequence: u64) -> StreamMark {
+    stored_at(at(sequence), sequence)
+}
+
+fn new(sequence: u64) -> StreamMark {
+    stored_at(at(sequence), 1000 + sequence)
 }
 
 fn handled(sequences: impl IntoIterator<Item = u64>) -> Progress {
@@ -71,10 +75,9 @@ fn the_resume_point_is_the_first_unsettled_event() {
 #[test]
 fn a_handler_that_outlives_its_event_marks_no_other_event() {
     let another_stream = Position { epoch: 8, sequence: 1 };
-    for (from, successor) in [
-        (at(4), new(5)),
-        (another_stream, EventPlace { position: Position { sequence: 5, ..another_stream }, stored: 1 }),
-    ] {
+    for (from, successor) in
+        [(at(4), new(5)), (another_stream, stored_at(Position { sequence: 5, ..another_stream }, 1))]
+    {
         let mut progress = handled(1..=4);
         progress.open(old(5));
         progress.replace(from);
