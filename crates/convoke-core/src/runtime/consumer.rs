@@ -2,13 +2,13 @@
 //! a checkpoint or claim of each.
 mod attempt_end;
 mod checkpoint;
+mod claimed_run;
 mod dead_letter;
 mod forwarded;
-mod group;
 mod key_order;
 mod lanes;
 mod leader_only;
-mod node_handler;
+mod node_run;
 mod parking;
 mod replay;
 mod retry;
