@@ -211,8 +211,8 @@ impl NodeCheckpoint {
     }
 
     /// The scope of the checkpoint: the node it belongs to.
-    pub(super) fn scope(&self) -> Arc<str> {
-        self.scope.clone()
+    pub(super) fn scope(&self) -> &Arc<str> {
+        &self.scope
     }
 
     /// Records that the handler is done with the event, together with what it staged. Any error but a conflict or a refusal

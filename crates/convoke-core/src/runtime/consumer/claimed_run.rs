@@ -1,15 +1,12 @@
-//! Messages that several nodes compete for: one completed run each, by a claim.
+//! Runs a handler under a claim, so that it completes once per message: for groups, jobs and replays.
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use tracing::warn;
 
-use super::{ArrivedMessage, ConsumerHandlers, HandlerWork, WorkDone, retry::RunsEnded};
+use super::{ConsumerHandlers, HandlerWork, NodeCheckpoint, RecordedIn, WorkDone, retry::RunsEnded};
 use crate::{
-    backend::{
-        store::{ClaimKey, StoredOutcome},
-        transport::Subscription,
-    },
+    backend::store::{ClaimKey, StoredOutcome},
     message::outcome::Fault,
     runtime::{
         claim::{ClaimEnd, ClaimedMessage, OwnedClaim, Waiter},
@@ -18,57 +15,76 @@ use crate::{
     workflow::{self, DeadStage, EndedSteps, WAITED_RETENTION},
 };
 
-/// A group's event begun this often without an end is dead-lettered: it probably ends each node that runs it. Each replay
-/// allows as many again.
+/// A group's event that was started this often and never finished is dead-lettered, because it probably crashes each node
+/// that runs it. Each replay allows as many again.
 const CLAIMS_MAX: u32 = 30;
 
-/// The text in the dead letter of a command whose key stands for another one.
+/// The text in the dead letter of a command whose key was used for another command.
 const KEY_REUSED: &str = "the idempotency key was used with another payload, so a replay fails until that outcome \
     expires (`retention`). Enqueue the command under a new key, and drop this dead letter";
 
-impl ConsumerHandlers {
-    /// A group's handler: one completed run per event over all nodes of the group.
-    pub(super) async fn handle_in_group(&self, group: &str, work: &HandlerWork) -> WorkDone {
-        let Some(_slot) = self.lanes.slot(work).await else { return WorkDone::Stopping };
-        let identity = &self.node.identity;
-        let key = ClaimKey {
-            scope: format!("{}:{}:{group}:{}", identity.namespace, identity.service, work.title()),
-            key: work.arrived.incoming.envelope.id().to_string(),
-        };
-        self.handle_claimed(key, 0, work).await
-    }
+/// One handler's work on one message, under a claim.
+struct ClaimedRun<'a> {
+    consumer: &'a ConsumerHandlers,
+    work: &'a HandlerWork,
+    /// A group's claims also count crashes, and last as long as the stream keeps the event.
+    in_group: bool,
+}
 
-    pub(super) async fn handle_job(&self, work: &HandlerWork) -> WorkDone {
-        match work.endpoint().info.options.leader {
-            None => self.handle_own_job(work).await,
-            Some(_) => Box::pin(self.handle_led_job(work)).await,
+/// Runs a group's handler. It completes once per event, over all nodes of the group.
+pub(super) async fn run_in_group(consumer: &ConsumerHandlers, group: &str, work: &HandlerWork) -> WorkDone {
+    let Some(_slot) = consumer.lanes.slot(work).await else { return WorkDone::Stopping };
+    let identity = &consumer.node.identity;
+    let key = ClaimKey {
+        scope: format!("{}:{}:{group}:{}", identity.namespace, identity.service, work.title()),
+        key: work.arrived.incoming.envelope.id().to_string(),
+    };
+    ClaimedRun { consumer, work, in_group: true }.run(key, 0).await
+}
+
+/// Runs an enqueued command on this node. It takes the same claim as a sent command, so a key runs once either way.
+pub(super) async fn run_job(consumer: &ConsumerHandlers, work: &HandlerWork) -> WorkDone {
+    let (node, endpoint, incoming) = (&consumer.node, work.endpoint(), &work.arrived.incoming);
+    let reject = |error| consumer.dead_letters.store_unhandled(&work.arrived, work.title(), error);
+    let has_tenant = node.check_tenant(&endpoint.info, Some(&incoming.envelope));
+    if let Err(invalid) = has_tenant.and_then(|()| work.body.validate()) {
+        return reject(invalid.to_string()).await;
+    }
+    let fingerprint = match endpoint.fingerprint(&*work.body, incoming, &node.config.limits) {
+        Ok(fingerprint) => fingerprint,
+        Err(error) => return reject(error.to_string()).await,
+    };
+    let key = node.claim_key(endpoint.info.name, &incoming.envelope);
+    ClaimedRun { consumer, work, in_group: false }.run(key, fingerprint).await
+}
+
+/// Runs a node's own handler for a replay. The checkpoint counts a dead-lettered event as done, so a claim records the replay.
+pub(super) async fn run_replay(
+    consumer: &ConsumerHandlers,
+    checkpoint: &NodeCheckpoint,
+    work: &HandlerWork,
+) -> WorkDone {
+    let (identity, handler, arrived) = (&consumer.node.identity, work.title(), &work.arrived);
+    // A dead letter that names no handler is for those that have not handled the event.
+    let for_all = arrived.replay.as_ref().is_some_and(|replay| replay.handler.is_empty());
+    if for_all && let Some(mark) = arrived.mark() {
+        if !checkpoint.load_once(&consumer.node).await {
+            return WorkDone::Stopping;
+        }
+        if checkpoint.contains(mark, handler) {
+            return WorkDone::Handled;
         }
     }
+    let key = ClaimKey {
+        scope: format!("{}:{}:{}:replay:{handler}", identity.namespace, identity.service, identity.node),
+        key: arrived.incoming.envelope.id().to_string(),
+    };
+    ClaimedRun { consumer, work, in_group: false }.run(key, 0).await
+}
 
-    /// An enqueued command: under the same record as one that is sent, so that one key runs once either way.
-    pub(super) async fn handle_own_job(&self, work: &HandlerWork) -> WorkDone {
-        let (name, arrived) = (work.endpoint().info.name, &work.arrived);
-        let has_tenant = self.node.check_tenant(&work.endpoint().info, Some(&arrived.incoming.envelope));
-        if let Err(invalid) = has_tenant.and_then(|()| work.body.validate()) {
-            return self.dead_letter(arrived, work.title(), vec![invalid.to_string()], 0).await;
-        }
-        let print =
-            match work.endpoint().fingerprint(&*work.body, &arrived.incoming, &self.node.config.limits) {
-                Ok(print) => print,
-                Err(error) => {
-                    return self.dead_letter(arrived, work.title(), vec![error.to_string()], 0).await;
-                }
-            };
-        let key = self.node.claim_key(name, &arrived.incoming.envelope);
-        self.handle_claimed(key, print, work).await
-    }
-
-    pub(super) async fn handle_claimed(
-        &self,
-        key: ClaimKey,
-        fingerprint: u128,
-        work: &HandlerWork,
-    ) -> WorkDone {
+impl ClaimedRun<'_> {
+    async fn run(&self, key: ClaimKey, fingerprint: u128) -> WorkDone {
+        let (dead_letters, work) = (&self.consumer.dead_letters, self.work);
         let incoming = &*work.arrived.incoming;
         let (message_id, fingerprint) = workflow::first_run(&incoming.envelope, fingerprint);
         let message = ClaimedMessage {
@@ -81,48 +97,43 @@ impl ConsumerHandlers {
             waiter: Waiter::Stream,
             has_run: &false.into(),
         };
-        match message.run(|claim| self.run_claimed(claim, work)).await {
+        match message.run(|claim| self.run_claimed(claim)).await {
             ClaimEnd::Ran(done) => done,
             ClaimEnd::Done(_) => {
                 work.count_repeat();
                 WorkDone::Handled
             }
             ClaimEnd::KeyReused => {
-                self.dead_letter(&work.arrived, work.title(), vec![KEY_REUSED.to_owned()], 0).await
+                dead_letters.store_unhandled(&work.arrived, work.title(), KEY_REUSED.to_owned()).await
             }
             ClaimEnd::Unrecorded { fault, attempts } => {
-                self.conclude(RunsEnded::GaveUp { fault, attempts }, work).await
+                dead_letters.conclude(RunsEnded::GaveUp { fault, attempts }, work).await
             }
             ClaimEnd::Interrupted | ClaimEnd::StoreFailed(_) => WorkDone::Stopping,
         }
     }
 
-    /// Returns `true` if an event of a group was begun too often. Its partitions change their reader with each node that
-    /// ends, and the broker counts anew; other messages are counted there.
-    fn ends_its_nodes(&self, attempt: u32, arrived: &ArrivedMessage) -> bool {
-        let claims_max = CLAIMS_MAX.saturating_mul(arrived.replays().saturating_add(1));
-        matches!(self.subscription, Subscription::Group(_)) && attempt > claims_max
-    }
-
-    /// Runs the handler and stores its outcome. Dead-letters the message when it gave up or refused: nobody waits for the
-    /// refusal.
-    async fn run_claimed(&self, claim: OwnedClaim<'_>, work: &HandlerWork) -> Result<WorkDone, CommitError> {
+    /// Runs the handler and stores its outcome. A rejection is dead-lettered, because no caller waits for it.
+    async fn run_claimed(&self, claim: OwnedClaim<'_>) -> Result<WorkDone, CommitError> {
+        let (ConsumerHandlers { node, retries, dead_letters, .. }, work) = (self.consumer, self.work);
         let (arrived, handler) = (&work.arrived, work.title());
-        let ended = if self.ends_its_nodes(claim.attempt, arrived) {
+        // The broker counts other messages' deliveries. In a group, its count restarts whenever a partition changes its reader.
+        let claims_max = CLAIMS_MAX.saturating_mul(arrived.replays().saturating_add(1));
+        let ended = if self.in_group && claim.attempt > claims_max {
             let error = format!(
                 "it was started {} times and never finished: each node that took it crashed, hung or was restarted",
                 claim.attempt
             );
             RunsEnded::GaveUp { fault: Fault::new(error), attempts: 0 }
         } else {
-            claim.guard(self.attempts(work, Some(&claim))).await?
+            claim.guard(retries.run(work, RecordedIn::Claim(&claim))).await?
         };
         // A dead letter is not an outcome: its replay runs under the same key.
         let done = match ended {
             RunsEnded::Answered(answer, staged, steps, _exclusive_key) => match answer.refusal() {
                 Some(refusal) => {
                     let errors = vec![format!("refused: {refusal}")];
-                    claim.guard(self.dead_letter_at(DeadStage::Claimed, arrived, handler, errors, 1)).await?
+                    claim.guard(dead_letters.store(DeadStage::Claimed, arrived, handler, errors, 1)).await?
                 }
                 None => {
                     // The handler has succeeded, and must not run again only because of its reply.
@@ -133,10 +144,10 @@ impl ConsumerHandlers {
                         StoredOutcome { rejected: false, answer: Bytes::new() }
                     });
                     let retention = steps.as_ref().map(EndedSteps::retention).unwrap_or_default();
-                    let retention = retention.max(self.claim_retention(arrived));
+                    let retention = retention.max(self.retention());
                     claim.commit(&outcome, retention, &staged).await?;
                     if let Some(steps) = steps {
-                        Box::pin(steps.forget(&self.node)).await;
+                        Box::pin(steps.forget(node)).await;
                     }
                     return Ok(WorkDone::Handled);
                 }
@@ -145,21 +156,18 @@ impl ConsumerHandlers {
                 claim.release_remembering(WAITED_RETENTION).await;
                 return Ok(WorkDone::Handled);
             }
-            ended => claim.guard(self.conclude(ended, work)).await?,
+            ended => claim.guard(dead_letters.conclude(ended, work)).await?,
         };
         claim.release().await;
         Ok(done)
     }
 
     /// How long a message is remembered as handled. A group's event can be delivered again for as long as the stream keeps it.
-    fn claim_retention(&self, arrived: &ArrivedMessage) -> Duration {
-        let in_stream = match self.subscription {
-            // A store in the process would lose the records at the restart that they are for.
-            Subscription::Group(_) if self.node.stores.idempotency.is_shared() => {
-                self.node.transport.event_retention()
-            }
-            _ => None,
-        };
-        arrived.retention(&self.node.config).max(in_stream.unwrap_or_default())
+    fn retention(&self) -> Duration {
+        let node = &self.consumer.node;
+        // A store in the process would lose the records at the restart that they are for.
+        let outlasts_stream = self.in_group && node.stores.idempotency.is_shared();
+        let in_stream = if outlasts_stream { node.transport.event_retention() } else { None };
+        node.config.retention.max(self.work.arrived.replayable_for()).max(in_stream.unwrap_or_default())
     }
 }

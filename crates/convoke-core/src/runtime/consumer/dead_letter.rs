@@ -1,7 +1,9 @@
 //! Stores dead letters, and decides what happens to a message if the broker rejects that.
+use std::sync::Arc;
+
 use tracing::error;
 
-use super::{ArrivedMessage, ConsumerHandlers, WorkDone};
+use super::{ArrivedMessage, GiveUp, HandlerWork, Policy, WorkDone, retry::RunsEnded};
 use crate::{
     backend::{
         dead_letter::DeadLetter,
@@ -10,6 +12,7 @@ use crate::{
     message::error::joined,
     runtime::{
         metrics,
+        node::NodeInner,
         shared::{AWAY_PAUSE, Unanswered},
     },
     workflow::{DeadStage, note_dead_letter},
@@ -17,21 +20,50 @@ use crate::{
 
 const STORE: &str = "store a dead letter";
 
-impl ConsumerHandlers {
+/// Stores the dead letters of one subscription.
+pub(super) struct DeadLetterWriter {
+    pub(super) node: Arc<NodeInner>,
+    /// Is stored in each dead letter, so that a replay returns to this subscription.
+    pub(super) subscription: Subscription,
+    pub(super) policy: Policy,
+}
+
+impl DeadLetterWriter {
+    /// Ends a handler's work after its last run. If the retries are exhausted, the policy decides about a dead letter.
+    pub(super) async fn conclude(&self, ended: RunsEnded, work: &HandlerWork) -> WorkDone {
+        match ended {
+            RunsEnded::Stopping => WorkDone::Stopping,
+            RunsEnded::GaveUp { fault, attempts } if self.policy.on_give_up == GiveUp::DeadLetter => {
+                let (arrived, errors) = (&work.arrived, fault.chain());
+                Box::pin(self.store(DeadStage::Claimed, arrived, work.title(), errors, attempts)).await
+            }
+            RunsEnded::Answered(..) | RunsEnded::GaveUp { .. } | RunsEnded::Waits => WorkDone::Handled,
+        }
+    }
+
     /// Dead-letters a message whose handler has not run.
-    pub(super) async fn dead_letter(
+    pub(super) async fn store_unhandled(
         &self,
         arrived: &ArrivedMessage,
         handler: &str,
-        errors: Vec<String>,
-        attempts: u32,
+        error: String,
     ) -> WorkDone {
-        self.dead_letter_at(DeadStage::BeforeClaim, arrived, handler, errors, attempts).await
+        self.store(DeadStage::BeforeClaim, arrived, handler, vec![error], 0).await
+    }
+
+    /// Dead-letters a replay again, because its handler no longer exists. A later release may bring the handler back.
+    pub(super) async fn store_unwanted(&self, arrived: &ArrivedMessage) -> WorkDone {
+        let handler = arrived.replay.as_ref().map_or_else(String::new, |replay| replay.handler.clone());
+        let error = format!(
+            "node `{}` no longer has a handler `{handler}` for {}",
+            self.node.identity.node, arrived.incoming.name
+        );
+        self.store_unhandled(arrived, &handler, error).await
     }
 
     /// Stores a dead letter and, for a job, its state. It waits for as long as the broker is unavailable. If the broker rejects
     /// the dead letter, the message is nacked.
-    pub(super) async fn dead_letter_at(
+    pub(super) async fn store(
         &self,
         stage: DeadStage,
         arrived: &ArrivedMessage,
@@ -47,7 +79,7 @@ impl ConsumerHandlers {
             Err(Unanswered::Stopping) => return WorkDone::Stopping,
             // An event stays in its stream, and nacking a flood of them would hold up the readable ones.
             Err(Unanswered::Rejected(error))
-                if error.kind() == TransportErrorKind::NoRoom && self.subscription != Subscription::Jobs =>
+                if error.kind() == TransportErrorKind::NoRoom && !self.policy.is_job =>
             {
                 let sequence = arrived.incoming.position.map(|position| position.sequence);
                 arrived.log(node, handler, || {
@@ -67,7 +99,7 @@ impl ConsumerHandlers {
             error!(attempts, error, "a message was dead-lettered: see `convoke dead show {number}`");
         });
         metrics::count_dead_letter(node, &arrived.incoming.name, handler);
-        if self.subscription == Subscription::Jobs {
+        if self.policy.is_job {
             Box::pin(note_dead_letter(&self.node, &arrived.incoming, stage, &error)).await;
         }
         WorkDone::DeadLettered

@@ -1,7 +1,7 @@
 //! The answers of a node that others ask as the leader.
 use std::sync::Arc;
 
-use super::{ConsumerHandlers, SETTLE};
+use super::leader_only::{SETTLE, settle_forwarded};
 use crate::{
     BoxFuture,
     backend::{
@@ -21,7 +21,7 @@ impl Serve for ForwardedAnswer {
         let node = self.0.clone();
         Box::pin(async move {
             match &*incoming.name {
-                SETTLE => return ConsumerHandlers::of_forwarded_jobs(&node).settle_forwarded(incoming).await,
+                SETTLE => return settle_forwarded(&node, incoming).await.unwrap_or_else(Response::Failed),
                 ASK => return NodeInspector::new(&node).respond(&incoming.payload).await,
                 _ => {}
             }

@@ -1,6 +1,8 @@
-//! Enqueued commands of a leader's handlers. Whichever node takes one from the store hands it to the leader, which
-//! claims it, runs it with its retries, dead-letters it when it gives up, and says when it is settled; only then does this
-//! node settle it with the store. While there is no leader it waits here: handed back, it would go round in circles.
+//! Runs enqueued commands whose handler is leader-only.
+//!
+//! The node that receives such a job forwards it to the leader, which claims it, runs it with its retries and dead-letters
+//! it if necessary. The receiver acknowledges the job only after the leader's reply. While there is no leader, the job
+//! waits at the receiver, because a nack would only pass it from node to node.
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
@@ -8,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-use super::{ArrivedMessage, ConsumerHandlers, HandlerWork, WorkDone};
+use super::{ArrivedMessage, ConsumerHandlers, HandlerWork, WorkDone, claimed_run::run_job};
 use crate::{
     backend::{
         coordinator::leadership::{LeaderInfo, Leadership, NotLeader},
@@ -98,123 +100,114 @@ impl EnqueuedJob {
     }
 }
 
-impl ConsumerHandlers {
-    /// The service that settles jobs which other nodes took.
-    pub(crate) fn of_forwarded_jobs(node: &Arc<NodeInner>) -> Self {
-        Self::new(node.clone(), Subscription::Jobs, HashMap::new())
-    }
-
-    /// Settles a job of a leader's handler: here, when this node leads, else through the leader. Neither waits for
-    /// a caller, so `leader = "reject"` makes no difference.
-    pub(super) async fn handle_led_job(&self, work: &HandlerWork) -> WorkDone {
-        let node = &self.node;
-        let leading = node.leading.as_ref().expect("the build refuses a leader's handler without a cluster");
-        let mut watch = leading.watch();
-        while !node.is_stopping() {
-            let seen = watch.borrow_and_update().clone();
-            let done = match seen {
-                Leadership::Leader { .. } => {
-                    match self.handle_own_job(work).await {
-                        WorkDone::Stopping => None, // the node stops, or leads no more
-                        done => Some(done),
-                    }
+/// Runs the job here if this node leads, and forwards it to the leader otherwise. No caller waits for
+/// a job, so `leader = "reject"` makes no difference.
+pub(super) async fn run_on_leader(consumer: &ConsumerHandlers, work: &HandlerWork) -> WorkDone {
+    let node = &consumer.node;
+    let leading = node.leading.as_ref().expect("the build refuses a leader's handler without a cluster");
+    let mut watch = leading.watch();
+    while !node.is_stopping() {
+        let seen = watch.borrow_and_update().clone();
+        let done = match seen {
+            Leadership::Leader { .. } => {
+                match run_job(consumer, work).await {
+                    WorkDone::Stopping => None, // the node is stopping, or has lost leadership
+                    done => Some(done),
                 }
-                Leadership::Follower { leader } if leader.node != node.identity.node => {
-                    self.settle_elsewhere(leading, &leader, work).await
-                }
-                Leadership::Follower { .. } | Leadership::NoLeader => None,
-            };
-            if let Some(done) = done {
-                return done;
             }
-            tokio::select! {
-                () = node.pause(AWAY_PAUSE) => {}
-                Ok(()) = watch.changed() => {}
+            Leadership::Follower { leader } if leader.node != node.identity.node => {
+                forward(consumer, leading, &leader, work).await
             }
+            Leadership::Follower { .. } | Leadership::NoLeader => None,
+        };
+        if let Some(done) = done {
+            return done;
         }
-        WorkDone::Stopping
-    }
-
-    /// Hands it to the leader. `None`: it is not settled yet.
-    async fn settle_elsewhere(
-        &self,
-        leading: &NodeLeadership,
-        leader: &LeaderInfo,
-        work: &HandlerWork,
-    ) -> Option<WorkDone> {
-        let (handler, arrived) = (work.title(), &work.arrived);
-        let payload = match EnqueuedJob::of(arrived).and_then(|job| Codec::default().encode(&job)) {
-            Ok(bytes) => Payload::Bytes { codec: Codec::default(), bytes },
-            Err(error) => return Some(self.dead_letter(arrived, handler, vec![error.to_string()], 0).await),
-        };
-        let envelope = arrived.incoming.envelope.clone();
-        let (kind, partition) = (MessageKind::Command, PARTITION_UNKEYED);
-        let request = Outgoing { name: SETTLE, kind, partition, payload, envelope };
-        let within = Instant::now() + self.node.config.forward_timeout;
-        let asked = tokio::select! {
-            biased;
-            asked = leading.forward(leader, request, within) => asked,
-            () = self.node.stopping() => return None,
-        };
-        match asked {
-            Ok(Response::Replied { payload, .. }) => match read(&payload) {
-                Ok(SettledBy::Handled) => return Some(WorkDone::Handled),
-                Ok(SettledBy::DeadLettered) => return Some(WorkDone::DeadLettered),
-                Err(error) => {
-                    warn!(handler, %leader, %error, "failed to decode the leader's result for an enqueued command")
-                }
-            },
-            Err(error) if error.kind() == TransportErrorKind::TooLarge => {
-                let errors = vec![format!("failed to forward it to the leader: {error}")];
-                return Some(self.dead_letter(arrived, handler, errors, 0).await);
-            }
-            Err(error) if reached_nobody(&error) => {
-                debug!(%leader, %error, "failed to reach the leader")
-            }
-            // It may go on there: handed over again it waits for the run under way, under the same claim.
-            other => debug!(handler, %leader, ?other, "the leader has not finished an enqueued command yet"),
+        tokio::select! {
+            () = node.pause(AWAY_PAUSE) => {}
+            Ok(()) = watch.changed() => {}
         }
-        None
     }
+    WorkDone::Stopping
+}
 
-    /// A job that another node handed to this one as to the leader.
-    pub(crate) async fn settle_forwarded(&self, incoming: Incoming) -> Response {
-        self.settle_here(incoming).await.unwrap_or_else(Response::Failed)
-    }
-
-    async fn settle_here(&self, incoming: Incoming) -> Result<Response, DeliveryError> {
-        let node = &self.node;
-        let undecodable = |error: CodecError| DeliveryError::Undecodable(error.to_string());
-        let limits = job_limits(&node.config.limits);
-        let (codec, bytes) = incoming.payload.encoded(Codec::default()).map_err(undecodable)?;
-        let job: EnqueuedJob = codec.decode(&bytes, &limits).map_err(undecodable)?;
-        let unknown =
-            || DeliveryError::Undecodable("the enqueued command has an unknown content type".to_owned());
-        let arrived = job.arrived(incoming).ok_or_else(unknown)?;
-        let endpoint =
-            node.endpoints.get(&*arrived.incoming.name).cloned().ok_or(DeliveryError::NoHandler)?;
-        let _admitted = endpoint.gate.admit()?;
-        let not_leader = || {
-            let leader = node.leading.as_ref().and_then(|leading| leading.watch().borrow().leader().cloned());
-            DeliveryError::from(NotLeader { leader })
-        };
-        if !node.leading.as_ref().is_some_and(|leading| leading.watch().borrow().is_leader()) {
-            return Err(not_leader());
-        }
-        let done = match endpoint.read(&arrived.incoming.payload, &node.config.limits) {
-            Ok(body) => {
-                let server = EndpointServer::new(node.clone(), endpoint.clone());
-                self.handle_own_job(&HandlerWork { server, body, arrived, shared: false }).await
+/// Forwards the job to the leader. Returns `None` if it is not settled yet.
+async fn forward(
+    consumer: &ConsumerHandlers,
+    leading: &NodeLeadership,
+    leader: &LeaderInfo,
+    work: &HandlerWork,
+) -> Option<WorkDone> {
+    let (handler, arrived) = (work.title(), &work.arrived);
+    let reject = |error| consumer.dead_letters.store_unhandled(arrived, handler, error);
+    let payload = match EnqueuedJob::of(arrived).and_then(|job| Codec::default().encode(&job)) {
+        Ok(bytes) => Payload::Bytes { codec: Codec::default(), bytes },
+        Err(error) => return Some(reject(error.to_string()).await),
+    };
+    let envelope = arrived.incoming.envelope.clone();
+    let (kind, partition) = (MessageKind::Command, PARTITION_UNKEYED);
+    let request = Outgoing { name: SETTLE, kind, partition, payload, envelope };
+    let within = Instant::now() + consumer.node.config.forward_timeout;
+    let asked = tokio::select! {
+        biased;
+        asked = leading.forward(leader, request, within) => asked,
+        () = consumer.node.stopping() => return None,
+    };
+    match asked {
+        Ok(Response::Replied { payload, .. }) => match read(&payload) {
+            Ok(SettledBy::Handled) => return Some(WorkDone::Handled),
+            Ok(SettledBy::DeadLettered) => return Some(WorkDone::DeadLettered),
+            Err(error) => {
+                warn!(handler, %leader, %error, "failed to decode the leader's result for an enqueued command")
             }
-            Err(error) => self.dead_letter(&arrived, "", vec![error.to_string()], 0).await,
-        };
-        let settled = match done {
-            WorkDone::Handled => SettledBy::Handled,
-            WorkDone::DeadLettered => SettledBy::DeadLettered,
-            WorkDone::Stopping => return Err(not_leader()),
-        };
-        Ok(Response::Replied { payload: written(settled), replayed: false })
+        },
+        Err(error) if error.kind() == TransportErrorKind::TooLarge => {
+            return Some(reject(format!("failed to forward it to the leader: {error}")).await);
+        }
+        Err(error) if reached_nobody(&error) => {
+            debug!(%leader, %error, "failed to reach the leader")
+        }
+        // It may still be running there. If it is forwarded again, it waits for that run under the same claim.
+        other => debug!(handler, %leader, ?other, "the leader has not finished an enqueued command yet"),
     }
+    None
+}
+
+/// Runs a job that another node forwarded to this one as the leader.
+pub(super) async fn settle_forwarded(
+    node: &Arc<NodeInner>,
+    incoming: Incoming,
+) -> Result<Response, DeliveryError> {
+    let consumer = ConsumerHandlers::new(node.clone(), Subscription::Jobs, HashMap::new());
+    let undecodable = |error: CodecError| DeliveryError::Undecodable(error.to_string());
+    let limits = job_limits(&node.config.limits);
+    let (codec, bytes) = incoming.payload.encoded(Codec::default()).map_err(undecodable)?;
+    let job: EnqueuedJob = codec.decode(&bytes, &limits).map_err(undecodable)?;
+    let unknown =
+        || DeliveryError::Undecodable("the enqueued command has an unknown content type".to_owned());
+    let arrived = job.arrived(incoming).ok_or_else(unknown)?;
+    let endpoint = node.endpoints.get(&*arrived.incoming.name).cloned().ok_or(DeliveryError::NoHandler)?;
+    let _admitted = endpoint.gate.admit()?;
+    let not_leader = || {
+        let leader = node.leading.as_ref().and_then(|leading| leading.watch().borrow().leader().cloned());
+        DeliveryError::from(NotLeader { leader })
+    };
+    if !node.leading.as_ref().is_some_and(|leading| leading.watch().borrow().is_leader()) {
+        return Err(not_leader());
+    }
+    let done = match endpoint.read(&arrived.incoming.payload, &node.config.limits) {
+        Ok(body) => {
+            let server = EndpointServer::new(node.clone(), endpoint.clone());
+            run_job(&consumer, &HandlerWork { server, body, arrived, shared: false }).await
+        }
+        Err(error) => consumer.dead_letters.store_unhandled(&arrived, "", error.to_string()).await,
+    };
+    let settled = match done {
+        WorkDone::Handled => SettledBy::Handled,
+        WorkDone::DeadLettered => SettledBy::DeadLettered,
+        WorkDone::Stopping => return Err(not_leader()),
+    };
+    Ok(Response::Replied { payload: written(settled), replayed: false })
 }
 
 fn written(settled: SettledBy) -> Payload {

@@ -1,5 +1,5 @@
 //! Runs a handler that every node has, and records it in the node's checkpoint.
-use super::{ConsumerHandlers, HandlerWork, WorkDone, checkpoint::NodeCheckpoint, retry::RunsEnded};
+use super::{ConsumerHandlers, HandlerWork, NodeCheckpoint, RecordedIn, WorkDone, retry::RunsEnded};
 use crate::{
     backend::transport::StreamMark,
     message::outcome::Fault,
@@ -7,63 +7,82 @@ use crate::{
     workflow::EndedSteps,
 };
 
-impl ConsumerHandlers {
-    /// A handler of every node: its checkpoint, and with the checkpoint what it staged.
-    pub(super) async fn handle_on_node(
-        &self,
-        marked: (&NodeCheckpoint, StreamMark),
-        work: &HandlerWork,
-    ) -> WorkDone {
-        let Some(slot) = self.lanes.slot(work).await else { return WorkDone::Stopping };
-        if marked.0.needs_resume() {
+/// One handler's work on an event that the checkpoint records.
+pub(super) struct NodeRun<'a> {
+    consumer: &'a ConsumerHandlers,
+    checkpoint: &'a NodeCheckpoint,
+    mark: StreamMark,
+    work: &'a HandlerWork,
+}
+
+impl<'a> NodeRun<'a> {
+    /// Returns `None` if no checkpoint records this work: for replays, groups, views, jobs and events without a position.
+    pub(super) fn of(consumer: &'a ConsumerHandlers, work: &'a HandlerWork) -> Option<Self> {
+        let checkpoint = consumer.checkpoint().filter(|_| work.arrived.replay.is_none())?;
+        Some(Self { consumer, checkpoint, mark: work.arrived.mark()?, work })
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.checkpoint.contains(self.mark, self.work.title())
+    }
+
+    /// Runs the handler, and adds what it staged to the checkpoint.
+    pub(super) async fn run(&self) -> WorkDone {
+        let Some(slot) = self.consumer.lanes.slot(self.work).await else { return WorkDone::Stopping };
+        if self.checkpoint.needs_resume() {
             return WorkDone::Stopping; // the store turned out to have another record while this event waited
         }
-        let mut ended = self.attempts(work, None).await;
+        let mut ended = self.consumer.retries.run(self.work, self.record()).await;
         let (staging, steps) = (ended.take_staging(), ended.take_steps());
         let done = if staging.is_empty() {
             drop(slot); // the wait for the checkpoint needs none
-            self.conclude(ended, work).await
+            self.consumer.dead_letters.conclude(ended, self.work).await
         } else {
-            Box::pin(self.record_staged(marked, work, ended, staging)).await
+            Box::pin(self.record_staged(ended, staging)).await
         };
         if let (Some(steps), WorkDone::Handled) = (steps, &done) {
-            Box::pin(self.forget_steps_on_node(marked, work, steps)).await;
+            Box::pin(self.forget_steps(steps)).await;
         }
         done
     }
 
-    /// Removes the steps of a node's own handler, once its checkpoint says that it is done.
-    async fn forget_steps_on_node(
-        &self,
-        (checkpoint, mark): (&NodeCheckpoint, StreamMark),
-        work: &HandlerWork,
-        steps: EndedSteps,
-    ) {
-        checkpoint.handler_done(mark, work.title());
-        if checkpoint.save(&self.node).await {
-            steps.forget(&self.node).await;
+    /// Saves that this handler is done, so that it does not run again if the node crashes before the event's other handlers
+    /// finish. Returns `false` if the node stopped first.
+    pub(super) async fn save_done(&self) -> bool {
+        self.is_done() || Box::pin(self.save()).await
+    }
+
+    async fn save(&self) -> bool {
+        self.checkpoint.handler_done(self.mark, self.work.title());
+        self.checkpoint.save(&self.consumer.node).await
+    }
+
+    fn record(&self) -> RecordedIn<'a> {
+        RecordedIn::Checkpoint(self.checkpoint.scope())
+    }
+
+    /// Removes the handler's steps, once the saved checkpoint says that it is done.
+    async fn forget_steps(&self, steps: EndedSteps) {
+        if self.save().await {
+            steps.forget(&self.consumer.node).await;
         }
     }
 
-    /// Stores what the handler staged with its checkpoint, and runs it again when another writer was faster.
-    async fn record_staged(
-        &self,
-        (checkpoint, mark): (&NodeCheckpoint, StreamMark),
-        work: &HandlerWork,
-        mut ended: RunsEnded,
-        mut staging: StagedMessages,
-    ) -> WorkDone {
+    /// Stores what the handler staged with the checkpoint. If another writer was faster, the handler runs again.
+    async fn record_staged(&self, mut ended: RunsEnded, mut staging: StagedMessages) -> WorkDone {
+        let Self { consumer: ConsumerHandlers { node, retries, dead_letters, .. }, checkpoint, mark, work } =
+            *self;
         let mut conflicts = Conflicts::default();
         while !staging.is_empty() {
             work.endpoint().note_staged();
-            match checkpoint.add_staged(mark, work.title(), &staging, work.shared, &self.node).await {
+            match checkpoint.add_staged(mark, work.title(), &staging, work.shared, node).await {
                 Ok(recorded) => {
-                    self.node.relay_rows(recorded).await;
+                    node.relay_rows(recorded).await;
                     return WorkDone::Handled;
                 }
-                Err(CommitError::Full) if !self.node.is_stopping() => {
+                Err(CommitError::Full) if !node.is_stopping() => {
                     conflicts = Conflicts::default(); // a transaction that found no room is gone, and its next commit a conflict
-                    self.node.pause(AWAY_PAUSE).await;
+                    node.pause(AWAY_PAUSE).await;
                     continue;
                 }
                 Err(CommitError::Conflict) if conflicts.allow_rerun() => {}
@@ -76,13 +95,13 @@ impl ConsumerHandlers {
             if checkpoint.needs_resume() {
                 return WorkDone::Stopping; // earlier events of its key may have to be handled again first
             }
-            if checkpoint.contains(mark, work.title()) {
+            if self.is_done() {
                 work.count_repeat();
-                return WorkDone::Handled; // by another process of this node, while this one stood still
+                return WorkDone::Handled; // by another process of this node, while this one was paused
             }
-            ended = self.attempts(work, None).await;
+            ended = retries.run(work, self.record()).await;
             staging = ended.take_staging();
         }
-        self.conclude(ended, work).await
+        dead_letters.conclude(ended, work).await
     }
 }

@@ -1,16 +1,19 @@
-//! Runs of a handler until it succeeds or gives up, and what is kept when it does.
+//! Runs a handler until it succeeds or its retries are exhausted.
 use std::{
     ops::ControlFlow,
-    sync::{Arc, atomic::Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use super::{ConsumerHandlers, HandlerWork, WorkDone, attempt_end::AttemptEnd};
+use super::{GiveUp, HandlerWork, Policy, attempt_end::AttemptEnd};
 use crate::{
-    backend::{coordinator::leadership::Fence, format::NewerFormat, transport::Subscription},
+    backend::{coordinator::leadership::Fence, format::NewerFormat},
     base::clock::millis,
     handler::behavior::{Answer, Delivery},
     message::{error::joined, outcome::Fault},
@@ -18,25 +21,45 @@ use crate::{
         claim::OwnedClaim,
         context::{Context, OutcomeRecord},
         limits::ExclusiveKey,
-        node::EventFate,
+        node::{EventFate, NodeInner},
         shared::{AWAY_PAUSE, store_backoff},
         staging::StagedMessages,
     },
-    workflow::{DeadStage, EndedSteps, FailedRun},
+    workflow::{EndedSteps, FailedRun},
 };
 
 /// The shortest delay of a postponed message, so that a delay of zero is not a busy loop.
 const POSTPONEMENT_MIN: Duration = Duration::from_millis(100);
 
+/// Runs the handlers of one subscription, and decides after each failure whether and when to try again.
+pub(super) struct RetryLoop {
+    pub(super) node: Arc<NodeInner>,
+    pub(super) policy: Policy,
+    /// Events up to this sequence number may have been handled before the store was restored.
+    pub(super) repeats_until: AtomicU64,
+}
+
+/// The record that the caller commits together with the handler's staged messages and writes.
+#[derive(Clone, Copy)]
+pub(super) enum RecordedIn<'a> {
+    Claim(&'a OwnedClaim<'a>),
+    /// The checkpoint with this scope.
+    Checkpoint(&'a Arc<str>),
+    Nothing,
+}
+
+/// The pause before the next run, or the end of all runs.
+type Next = ControlFlow<RunsEnded, Duration>;
+
 /// The end of a handler's runs.
 pub(super) enum RunsEnded {
     /// The handler answered, staged this, and had these steps. Its exclusive key is held until the commit.
     Answered(Answer, StagedMessages, Option<EndedSteps>, Option<Arc<ExclusiveKey>>),
-    /// The handler gave up, for this reason.
+    /// The message is not tried again, for this reason.
     GaveUp { fault: Fault, attempts: u32 },
     /// The handler waits for an event, and its command comes again.
     Waits,
-    /// The message is handed back: the node stops, leads no more and this was for the leader, or has no room for what waits.
+    /// The message is nacked. The node is stopping, has lost the leadership that the handler needs, or has no room for a wait.
     Stopping,
 }
 
@@ -80,36 +103,15 @@ impl RunsEnded {
     }
 }
 
-impl ConsumerHandlers {
-    /// Runs an event's handler to the end, when nothing is recorded with it. Refusals do not exist here: an
-    /// event's error is `Never`.
-    pub(super) async fn run(&self, work: &HandlerWork) -> WorkDone {
-        let ended = self.attempts(work, None).await;
-        self.conclude(ended, work).await
-    }
-
-    /// Dead-letters what gave up. A view's event is dropped: it is fed again at the next start, and the log has the
-    /// error.
-    pub(super) async fn conclude(&self, ended: RunsEnded, work: &HandlerWork) -> WorkDone {
-        match ended {
-            RunsEnded::Stopping => WorkDone::Stopping,
-            RunsEnded::GaveUp { fault, attempts } if self.subscription != Subscription::View => {
-                let (arrived, errors) = (&work.arrived, fault.chain());
-                Box::pin(self.dead_letter_at(DeadStage::Claimed, arrived, work.title(), errors, attempts))
-                    .await
-            }
-            RunsEnded::Answered(..) | RunsEnded::GaveUp { .. } | RunsEnded::Waits => WorkDone::Handled,
-        }
-    }
-
-    /// Runs the handler until it answers or its attempts are used up. Only runs that faulted are attempts.
-    /// Under a claim each run sees the message id of the key's first claim.
-    pub(super) async fn attempts(&self, work: &HandlerWork, claim: Option<&OwnedClaim<'_>>) -> RunsEnded {
+impl RetryLoop {
+    /// Runs the handler until it returns an outcome or its attempts are used up. Only runs that faulted are attempts.
+    /// Under a claim, each run sees the message ID of the key's first claim.
+    pub(super) async fn run(&self, work: &HandlerWork, record: RecordedIn<'_>) -> RunsEnded {
         let (node, endpoint) = (&self.node, work.endpoint());
         let mut reruns = Reruns::default();
         while !node.is_stopping() {
             if endpoint.admit_run(node).is_err() {
-                Box::pin(node.pause(AWAY_PAUSE)).await; // the broker is away, and enough waits for it
+                Box::pin(node.pause(AWAY_PAUSE)).await; // the outbox is full, or a read model is not ready
                 continue;
             }
             let fence = match endpoint.info.options.leader {
@@ -120,8 +122,8 @@ impl ConsumerHandlers {
                 },
             };
             let _led = fence.and(node.leading.as_ref()).map(|leading| leading.run());
-            let cx = self.context(work, claim, reruns.attempts, fence);
-            let witness = claim.map(|claim| claim.witness(&cx));
+            let cx = self.context(work, record, reruns.attempts, fence);
+            let witness = if let RecordedIn::Claim(claim) = record { Some(claim.witness(&cx)) } else { None };
             let delivered = endpoint.run(node, Delivery { body: work.body.clone(), cx: cx.clone() }).await;
             drop(witness);
             let delivered = match delivered {
@@ -165,14 +167,7 @@ impl ConsumerHandlers {
         RunsEnded::Stopping
     }
 
-    /// Returns the pause before the next run, or the end of all runs.
-    fn decide_rerun(
-        &self,
-        end: AttemptEnd,
-        cx: &Context,
-        work: &HandlerWork,
-        reruns: &mut Reruns,
-    ) -> ControlFlow<RunsEnded, Duration> {
+    fn decide_rerun(&self, end: AttemptEnd, cx: &Context, work: &HandlerWork, reruns: &mut Reruns) -> Next {
         if cx.got_on() {
             *reruns = Reruns::default();
         }
@@ -188,19 +183,13 @@ impl ConsumerHandlers {
         next
     }
 
-    fn after_failure(
-        &self,
-        fault: Fault,
-        cx: &Context,
-        work: &HandlerWork,
-        reruns: &mut Reruns,
-    ) -> ControlFlow<RunsEnded, Duration> {
+    fn after_failure(&self, fault: Fault, cx: &Context, work: &HandlerWork, reruns: &mut Reruns) -> Next {
         reruns.attempts += 1;
         let (endpoint, attempts) = (work.endpoint(), reruns.attempts);
         if fault.is_poison() || attempts >= endpoint.attempts_max {
             return self.give_up(fault, attempts, work);
         }
-        self.tell_failure(work, &fault, false);
+        self.policy.report(&work.server, &work.arrived, EventFate::Retried, &fault);
         let pause = fault.retry_after().unwrap_or_else(|| self.node.backoff(endpoint.backoff, attempts));
         let again_in = Duration::from_millis(millis(pause)); // nobody reads nanoseconds
         let error = joined(&fault.chain());
@@ -208,12 +197,7 @@ impl ConsumerHandlers {
         ControlFlow::Continue(pause)
     }
 
-    fn after_postponement(
-        &self,
-        delay: Duration,
-        work: &HandlerWork,
-        reruns: &mut Reruns,
-    ) -> ControlFlow<RunsEnded, Duration> {
+    fn after_postponement(&self, delay: Duration, work: &HandlerWork, reruns: &mut Reruns) -> Next {
         let (delay, patience) = (delay.max(POSTPONEMENT_MIN), self.node.config.patience);
         if !reruns.may_stall(delay, patience) {
             let error =
@@ -226,12 +210,7 @@ impl ConsumerHandlers {
         ControlFlow::Continue(delay)
     }
 
-    fn after_store_outage(
-        &self,
-        fault: &Fault,
-        work: &HandlerWork,
-        reruns: &mut Reruns,
-    ) -> ControlFlow<RunsEnded, Duration> {
+    fn after_store_outage(&self, fault: &Fault, work: &HandlerWork, reruns: &mut Reruns) -> Next {
         reruns.outages = reruns.outages.saturating_add(1);
         let (pause, patience) = (store_backoff(reruns.outages), self.node.config.patience);
         // It waits for an upgrade, however long that takes.
@@ -250,33 +229,20 @@ impl ConsumerHandlers {
         ControlFlow::Continue(pause)
     }
 
-    fn give_up(&self, fault: Fault, attempts: u32, work: &HandlerWork) -> ControlFlow<RunsEnded, Duration> {
-        self.tell_failure(work, &fault, true);
-        if self.subscription == Subscription::View {
+    fn give_up(&self, fault: Fault, attempts: u32, work: &HandlerWork) -> Next {
+        self.policy.report(&work.server, &work.arrived, self.policy.final_fate(), &fault);
+        if self.policy.on_give_up == GiveUp::Skip {
             let error = joined(&fault.chain());
             work.log(|| error!(attempts, error, "a view failed to handle an event and skipped it"));
         }
         ControlFlow::Break(RunsEnded::GaveUp { fault, attempts })
     }
 
-    /// Has the node's health tell that an event's handler failed. Enqueued commands fail by what their senders say.
-    fn tell_failure(&self, work: &HandlerWork, fault: &Fault, gives_up: bool) {
-        if self.subscription != Subscription::Jobs {
-            let fate = if gives_up { self.fate_of_given_up() } else { EventFate::Retried };
-            self.node.failing.failed(work.title(), &work.arrived.shown(), fate, &fault.to_string());
-        }
-    }
-
-    /// The fate of an event that this consumer gives up.
-    pub(super) fn fate_of_given_up(&self) -> EventFate {
-        if self.subscription == Subscription::View { EventFate::Missing } else { EventFate::DeadLettered }
-    }
-
-    /// Makes the context of a run. Not part of the future: it is large before it is shared.
+    /// Makes the context of a run. It is built outside the future, which it would enlarge.
     fn context(
         &self,
         work: &HandlerWork,
-        claim: Option<&OwnedClaim<'_>>,
+        record: RecordedIn<'_>,
         attempts_before: u32,
         fence: Option<Fence>,
     ) -> Arc<Context> {
@@ -288,16 +254,20 @@ impl ConsumerHandlers {
         cx.set_may_repeat(
             incoming.position.is_some_and(|at| at.sequence <= self.repeats_until.load(Ordering::Relaxed)),
         );
-        if let Some(OwnedClaim { key, holder, since, attempt, message_id, fingerprint, .. }) = claim {
-            cx.set_claim(holder.fence, *message_id);
-            if self.subscription == Subscription::Jobs {
-                // A replay can outlive the record of its first claim.
-                let is_first = *attempt == 1 && work.arrived.replay.is_none();
-                cx.set_job(*fingerprint, is_first.then_some(*since));
+        match record {
+            RecordedIn::Claim(OwnedClaim {
+                key, holder, since, attempt, message_id, fingerprint, ..
+            }) => {
+                cx.set_claim(holder.fence, *message_id);
+                if self.policy.is_job {
+                    // A replay can outlive the record of its first claim.
+                    let is_first = *attempt == 1 && work.arrived.replay.is_none();
+                    cx.set_job(*fingerprint, is_first.then_some(*since));
+                }
+                cx.set_place(|| OutcomeRecord::Claim(Box::new((*key).clone())));
             }
-            cx.set_place(|| OutcomeRecord::Claim(Box::new((*key).clone())));
-        } else if let (Some(checkpoint), Some(_)) = (&self.checkpoint, incoming.position) {
-            cx.set_place(|| OutcomeRecord::Checkpoint(checkpoint.scope()));
+            RecordedIn::Checkpoint(scope) => cx.set_place(|| OutcomeRecord::Checkpoint(Arc::clone(scope))),
+            RecordedIn::Nothing => {}
         }
         Arc::new(cx)
     }

@@ -1,0 +1,99 @@
+//! The calls that a transport makes to a consumer.
+use std::{
+    ops::RangeInclusive,
+    sync::{Arc, atomic::Ordering},
+    time::SystemTime,
+};
+
+use super::{ConsumerHandlers, Tracking, checkpoint::NodeCheckpoint, work::ArrivedMessage};
+use crate::{
+    BoxFuture,
+    backend::{
+        dead_letter::Replay,
+        transport::{Consume, InFlightWindow, Incoming, Position, ResumePoint, Settled, StreamNotice},
+    },
+};
+
+/// A consumer as a transport sees it.
+pub(crate) struct ConsumerService(pub(crate) Arc<ConsumerHandlers>);
+
+impl Consume for ConsumerService {
+    fn consume(&self, incoming: Incoming) -> BoxFuture<'static, Settled> {
+        let (consumer, arrived) = (self.0.clone(), ArrivedMessage::new(incoming, None));
+        let entered = consumer.enter(&arrived); // before the first await, so that the order is the stream's
+        Box::pin(async move {
+            match consumer.handle_in_turn(&arrived, entered).await {
+                Settled::Done => consumer.save_checkpoint().await,
+                Settled::HandBack => Settled::HandBack,
+            }
+        })
+    }
+
+    fn consume_before_checkpoint(&self, incoming: Incoming) -> BoxFuture<'static, Settled> {
+        let (consumer, arrived) = (self.0.clone(), ArrivedMessage::new(incoming, None));
+        let entered = consumer.enter(&arrived); // before the first await, so that the order is the stream's
+        Box::pin(async move { consumer.handle_in_turn(&arrived, entered).await })
+    }
+
+    fn save_checkpoint(&self) -> BoxFuture<'static, Settled> {
+        let consumer = self.0.clone();
+        Box::pin(async move { consumer.save_checkpoint().await })
+    }
+
+    fn replay(&self, incoming: Incoming, replay: Replay) -> BoxFuture<'static, Settled> {
+        let (consumer, arrived) = (self.0.clone(), ArrivedMessage::new(incoming, Some(replay)));
+        let entered = consumer.enter(&arrived);
+        Box::pin(async move { consumer.replay_in_turn(&arrived, entered).await })
+    }
+
+    fn begins_at(&self, oldest: SystemTime) {
+        self.0.node.views_begin_at(oldest);
+    }
+
+    fn passed_over(&self, epoch: u64, places: RangeInclusive<u64>) {
+        if let Some(views) = self.0.fresh_views() {
+            views.passed_over(Position { epoch, sequence: *places.end() });
+        }
+        if let Some(checkpoint) = self.0.checkpoint() {
+            checkpoint.pass_over(epoch, places);
+        }
+    }
+
+    fn caught_up(&self) {
+        if let Tracking::View = self.0.tracking {
+            self.0.node.views_caught_up();
+        }
+    }
+
+    fn resume_point(&self) -> BoxFuture<'static, Option<ResumePoint>> {
+        let consumer = self.0.clone();
+        Box::pin(async move { consumer.checkpoint()?.resume_point(&consumer.node).await })
+    }
+
+    fn handlers(&self) -> Vec<String> {
+        self.0.handlers.values().flatten().map(|server| server.endpoint.info.title.to_string()).collect()
+    }
+
+    fn window(&self) -> Option<InFlightWindow> {
+        self.0.lanes.window()
+    }
+
+    fn needs_resume(&self) -> bool {
+        self.0.checkpoint().is_some_and(NodeCheckpoint::needs_resume)
+    }
+
+    fn notice(&self, notice: StreamNotice) {
+        let ConsumerHandlers { node, subscription, retries, .. } = &*self.0;
+        if let (StreamNotice::Replaced(next), Some(views)) = (notice, self.0.fresh_views()) {
+            views.replaced(next);
+        }
+        match (notice, self.0.checkpoint()) {
+            (StreamNotice::Gap(gap), _) => node.gaps.report(&node.identity.node, subscription, gap),
+            (StreamNotice::Repeats(until), _) => {
+                retries.repeats_until.fetch_max(until.sequence, Ordering::Relaxed);
+            }
+            (notice, Some(checkpoint)) => checkpoint.notice(notice),
+            (_, None) => {}
+        }
+    }
+}
