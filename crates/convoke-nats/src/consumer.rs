@@ -1,4 +1,8 @@
-//! Events and enqueued commands come in.
+//! Reads events and enqueued commands from JetStream consumers.
+//!
+//! An `EventConsumer` attaches to its consumer at the server (`attach`), and reads it until the connection or the consumer
+//! is lost (`session`). The session passes each message to core (`session/dispatch`), and then acknowledges it as the
+//! consumer's `Settling` says.
 
 mod ack;
 mod attach;
@@ -18,6 +22,7 @@ mod reader;
 mod resume;
 mod selection;
 mod session;
+mod settling;
 mod unkeyed;
 
 use std::{
@@ -27,7 +32,7 @@ use std::{
 
 use convoke_core::backend::{
     backoff::Backoff,
-    transport::{Consume, ConsumeSpec, InFlightWindow},
+    transport::{Consume, ConsumeSpec},
 };
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
@@ -52,11 +57,12 @@ use read_position::ReadPosition;
 pub(crate) use reader::PositionReader;
 use selection::TypePositions;
 pub(crate) use selection::{GroupRewind, GroupSelection};
+pub(crate) use settling::Settling;
 
 /// Pauses before a consumer that could not be attached is tried again.
 const ATTACH_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
-/// A consumer of events that is attached again for as long as the node is there.
+/// A consumer of events that attaches again after each loss, until the node leaves.
 #[derive(Clone)]
 pub(crate) struct EventConsumer {
     pub(crate) server: ServerAccess,
@@ -68,8 +74,7 @@ pub(crate) struct EventConsumer {
     /// The name of the consumer at the server, the same at every attach.
     pub(crate) name: String,
     pub(crate) partitions: ConsumerPartitions,
-    /// A place for each event that may be in hand, when several consumers share the bound.
-    pub(crate) room: Option<InFlightWindow>,
+    pub(crate) settling: Settling,
     /// Ends it before the node leaves.
     pub(crate) over: Option<CancellationToken>,
 }
@@ -95,7 +100,7 @@ pub(crate) struct ConsumerCursor {
     window: Option<JobWindow>,
 }
 
-/// A consumer that is there, and where its messages will come to.
+/// A consumer that exists at the server, and the inbox for its messages.
 #[derive(Default)]
 struct AttachedConsumer {
     name: String,
@@ -114,7 +119,7 @@ struct AttachedConsumer {
 }
 
 impl EventConsumer {
-    /// Runs until the node leaves. `attached` hears of the first attach, or why there will be none.
+    /// Runs until the node leaves. `attached` receives the result of the first attach.
     pub(crate) async fn run(self, attached: oneshot::Sender<Result<(), Error>>) {
         let mut attached = Some(attached);
         let mut cursor = ConsumerCursor::default();
@@ -126,7 +131,7 @@ impl EventConsumer {
                     backoff.reset();
                     self.server.health.consumer_runs(&self.label());
                     attached.take().map(|attached| attached.send(Ok(())));
-                    let why = match self.session(consumer, &mut cursor).await {
+                    let why = match session::run(&self, consumer, &mut cursor).await {
                         session::SessionEnd::Left => return,
                         session::SessionEnd::Lost(why) => why,
                         session::SessionEnd::HandedBack | session::SessionEnd::Lacks(_) => {
@@ -167,6 +172,11 @@ impl EventConsumer {
     /// Returns `true` if its events must come in the order of the stream, with none left out.
     fn in_order(&self) -> bool {
         matches!(self.partitions, ConsumerPartitions::Range(_))
+    }
+
+    /// Returns `true` if only this node reads the durable consumer. Its next reader replaces it with a new one.
+    fn is_exclusive(&self) -> bool {
+        self.in_order() || matches!(self.settling, Settling::Checkpoint(_))
     }
 
     /// The label that tells the consumer from the node's other consumers.

@@ -1,11 +1,12 @@
 //! Makes sure that the server has the consumer, under its fixed name.
 
-use convoke_core::backend::transport::{Position, StreamNotice, Subscription};
-use serde_json::Value;
+use convoke_core::backend::transport::{Position, StreamNotice};
+use serde::Deserialize;
+use serde_json::{Value, json};
 
 use super::{
-    AttachedConsumer, CEILING, ConsumerCursor, ConsumerInfo, EventConsumer, IN_HAND, ReadPosition,
-    TypePositions, declaration, info::READ_UNTIL,
+    AttachedConsumer, CEILING, ConsumerCursor, ConsumerInfo, EventConsumer, IN_HAND, ReadPosition, Settling,
+    TypePositions, declaration, info::READ_UNTIL, resume,
 };
 use crate::{
     base::{
@@ -21,30 +22,28 @@ use crate::{
     },
 };
 
+/// The most pages of consumer names that are read. The server puts 1024 on each.
+const PAGES_MAX: usize = 64;
+
 impl EventConsumer {
     /// Attaches to the stream.
     pub(super) async fn attach(&self, cursor: &mut ConsumerCursor) -> Result<AttachedConsumer, Error> {
-        if self.resumes() {
-            return self.resume(cursor).await;
+        match self.settling {
+            Settling::Checkpoint(_) => resume::attach(self, cursor).await,
+            Settling::Window(_) => self.attach_unkeyed(cursor).await, // a group's ranges attach in `read_range`
+            Settling::Never => self.attach_view(cursor).await,
+            Settling::Singly | Settling::Job => {
+                let stream = self.names.stream(self.source);
+                let state = self.stream_state(&stream, cursor).await?;
+                let info = self.find_or_create(&stream, cursor).await?;
+                Ok(AttachedConsumer { position: None, ..self.attached(&state, &info, 0, cursor) })
+            }
         }
-        if self.partitions == ConsumerPartitions::Unkeyed {
-            return self.attach_unkeyed(cursor).await;
-        }
-        let stream = self.names.stream(self.source);
-        let state = self.stream_state(&stream, cursor).await?;
-        if self.spec.subscription == Subscription::View {
-            return self.attach_view(&stream, &state, cursor).await;
-        }
-        let info = self.find_or_create(&stream, cursor).await?;
-        Ok(AttachedConsumer { position: None, ..self.attached(&state, &info, 0, cursor) })
     }
 
-    async fn attach_view(
-        &self,
-        stream: &str,
-        state: &StreamInfo,
-        cursor: &mut ConsumerCursor,
-    ) -> Result<AttachedConsumer, Error> {
+    async fn attach_view(&self, cursor: &mut ConsumerCursor) -> Result<AttachedConsumer, Error> {
+        let stream = &self.names.stream(self.source);
+        let state = &self.stream_state(stream, cursor).await?;
         if let (None, Some(oldest)) = (cursor.epoch, state.begins_at()) {
             self.consume.begins_at(oldest);
         }
@@ -128,6 +127,52 @@ impl EventConsumer {
             std::mem::take(&mut cursor.flight).forget();
         }
         Ok(state)
+    }
+
+    /// The generations of the consumers that exist, in order.
+    pub(super) async fn generations(&self, stream: &str, prefix: &str) -> Result<Vec<u64>, Error> {
+        let names = self.consumer_names(stream).await?;
+        let mut generations: Vec<u64> =
+            names.iter().filter_map(|name| name.strip_prefix(prefix)?.parse().ok()).collect();
+        generations.sort_unstable();
+        Ok(generations)
+    }
+
+    pub(crate) async fn consumer_names(&self, stream: &str) -> Result<Vec<String>, Error> {
+        #[derive(Deserialize)]
+        struct Page {
+            total: usize,
+            consumers: Option<Vec<String>>,
+        }
+        let mut names = Vec::new();
+        for _ in 0..PAGES_MAX {
+            let verb = format!("CONSUMER.NAMES.{stream}");
+            let page: Page = self
+                .server
+                .requests
+                .api(&verb, &json!({ "offset": names.len() }))
+                .await
+                .map_err(|error| self.failed(&error))?;
+            let consumers = page.consumers.unwrap_or_default();
+            let is_last = consumers.is_empty() || names.len() + consumers.len() >= page.total;
+            names.extend(consumers);
+            if is_last {
+                break;
+            }
+        }
+        Ok(names)
+    }
+
+    pub(super) async fn progress(&self, stream: &str, name: &str) -> Result<ConsumerInfo, Error> {
+        let verb = format!("CONSUMER.INFO.{stream}.{name}");
+        let info: ConsumerInfo = self.server.requests.api(&verb, &Value::Null).await.map_err(|error| {
+            if error.err_code() == api::CONSUMER_NOT_FOUND {
+                return Error::unavailable(format!("the consumer {name} was removed meanwhile"));
+            }
+            self.failed(&error)
+        })?;
+        self.check_format("consumer", &info.config)?;
+        Ok(info)
     }
 
     /// Stops the node if the format of a stream or consumer is not for this release.
@@ -279,7 +324,7 @@ impl EventConsumer {
         if self.is_unkeyed_successor(&self.name) {
             config[CEILING] = (-1).into(); // members hand back the types that they lack; claims count the real attempts
         }
-        if self.in_order() || self.resumes() {
+        if self.is_exclusive() {
             config[IN_HAND] = (-1).into(); // one node reads this consumer, and limits its own pulls
         }
         config

@@ -11,7 +11,7 @@ use crate::base::{inline::caught, work_in_flight::WorkInFlight};
 
 /// The events that are handled and wait for the next checkpoint. They share one save, because a task for each costs as much
 /// as the rest of its delivery. They count as in flight, so the in-flight limit bounds a batch.
-pub(super) struct CheckpointBatch {
+pub(crate) struct CheckpointBatch {
     consume: Arc<dyn Consume>,
     work: Arc<WorkInFlight>,
     events: Mutex<Vec<(EventSettlement, TaskTrackerToken)>>,

@@ -42,18 +42,13 @@ pub(crate) fn declaration(
     declared["ack_policy"] = "explicit".into();
     declared["ack_wait"] = nanos(config.ack_wait).into();
     declared[CEILING] = config.deliveries_max.into();
-    declared[IN_HAND] = match subscription {
-        // each node asks for no more than it may have in hand
-        Subscription::Group(_) | Subscription::Jobs => {
-            config.shared_in_flight_max.map_or(-1, i64::from).into()
-        }
-        _ => in_flight_max.into(),
-    };
-    if matches!(subscription, Subscription::Group(_) | Subscription::Jobs) {
-        declared["max_waiting"] = REQUESTS_MAX.into();
-    }
     if *subscription == Subscription::Node {
+        declared[IN_HAND] = in_flight_max.into();
         declared["inactive_threshold"] = nanos(config.inactive_threshold).into();
+    } else {
+        // Nodes share the consumers of groups and jobs, and each node limits its own pulls.
+        declared[IN_HAND] = config.shared_in_flight_max.map_or(-1, i64::from).into();
+        declared["max_waiting"] = REQUESTS_MAX.into();
     }
     declared
 }

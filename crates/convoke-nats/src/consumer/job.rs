@@ -6,7 +6,8 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{
-    ATTACH_BACKOFF, AttachedConsumer, ConsumerCursor, EventConsumer, declaration, session::SessionEnd,
+    ATTACH_BACKOFF, AttachedConsumer, ConsumerCursor, EventConsumer, declaration,
+    session::{self, SessionEnd},
 };
 use crate::{
     jetstream::{
@@ -41,7 +42,7 @@ impl EventConsumer {
                 Ok(consumer) => {
                     backoff.reset();
                     self.server.jobs.attached(&queue);
-                    if matches!(self.session(consumer, &mut cursor).await, SessionEnd::Left) {
+                    if matches!(session::run(&self, consumer, &mut cursor).await, SessionEnd::Left) {
                         return;
                     }
                     tracing::debug!(consumer = self.name, "the consumer is attached again");

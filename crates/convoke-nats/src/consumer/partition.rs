@@ -2,22 +2,18 @@
 
 use std::time::Duration;
 
-use serde::Deserialize;
-use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{
-    ATTACH_BACKOFF, AttachedConsumer, ConsumerCursor, ConsumerInfo, EventConsumer, GroupSelection,
-    session::SessionEnd,
+    ATTACH_BACKOFF, AttachedConsumer, ConsumerCursor, EventConsumer, GroupSelection,
+    session::{self, SessionEnd},
 };
-use crate::{base::error::Error, jetstream::api};
+use crate::base::error::Error;
 
 /// The time for which a reader that ends waits for what it has in hand, so that the next one need not see it again.
 const SETTLE_MAX: Duration = Duration::from_millis(500);
 /// Pause between two looks whether the server has heard our acknowledgements.
 const ACKED_PAUSE: Duration = Duration::from_millis(20);
-/// Pages of consumers' names that are looked through; the server puts 1024 on one.
-const PAGES_MAX: usize = 64;
 
 /// The end of a reading.
 #[derive(Debug)]
@@ -60,7 +56,7 @@ impl EventConsumer {
         };
         self.server.health.consumer_runs(label);
         cursor.flight.mend();
-        let end = self.session(attached, cursor).await;
+        let end = session::run(self, attached, cursor).await;
         match end {
             SessionEnd::Left => {
                 self.settle_all(cursor).await;
@@ -98,7 +94,7 @@ impl EventConsumer {
                     Some(last) => Some(self.progress(&stream, &format!("{prefix}{last}")).await?),
                     None => self.check_namespace().await.map(|()| None)?,
                 };
-                let config = self.successor(&state, previous.as_ref(), selection, replaced_from).await?;
+                let config = selection.successor(self, &state, previous.as_ref(), replaced_from).await?;
                 self.write(&stream, &self.name, config, "create").await?
             }
         };
@@ -106,52 +102,6 @@ impl EventConsumer {
             self.remove(&stream, &format!("{prefix}{older}")).await?;
         }
         Ok(self.attached(&state, &info, info.next_unacknowledged(), cursor))
-    }
-
-    /// The generations of the consumers that are there, in order.
-    pub(super) async fn generations(&self, stream: &str, prefix: &str) -> Result<Vec<u64>, Error> {
-        let names = self.consumer_names(stream).await?;
-        let mut generations: Vec<u64> =
-            names.iter().filter_map(|name| name.strip_prefix(prefix)?.parse().ok()).collect();
-        generations.sort_unstable();
-        Ok(generations)
-    }
-
-    pub(crate) async fn consumer_names(&self, stream: &str) -> Result<Vec<String>, Error> {
-        #[derive(Deserialize)]
-        struct Page {
-            total: usize,
-            consumers: Option<Vec<String>>,
-        }
-        let mut names = Vec::new();
-        for _ in 0..PAGES_MAX {
-            let verb = format!("CONSUMER.NAMES.{stream}");
-            let page: Page = self
-                .server
-                .requests
-                .api(&verb, &json!({ "offset": names.len() }))
-                .await
-                .map_err(|error| self.failed(&error))?;
-            let consumers = page.consumers.unwrap_or_default();
-            let is_last = consumers.is_empty() || names.len() + consumers.len() >= page.total;
-            names.extend(consumers);
-            if is_last {
-                break;
-            }
-        }
-        Ok(names)
-    }
-
-    pub(super) async fn progress(&self, stream: &str, name: &str) -> Result<ConsumerInfo, Error> {
-        let verb = format!("CONSUMER.INFO.{stream}.{name}");
-        let info: ConsumerInfo = self.server.requests.api(&verb, &Value::Null).await.map_err(|error| {
-            if error.err_code() == api::CONSUMER_NOT_FOUND {
-                return Error::unavailable(format!("the consumer {name} was removed meanwhile"));
-            }
-            self.failed(&error)
-        })?;
-        self.check_format("consumer", &info.config)?;
-        Ok(info)
     }
 
     /// Waits a little until what is in hand is settled, and the server knows.

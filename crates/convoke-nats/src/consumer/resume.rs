@@ -4,9 +4,7 @@
 //! wait, behind newer events of its key. So each attach makes a new consumer there, and removes the last one only then. What
 //! was handled and not acknowledged comes again, too: the node's record says that it is done.
 
-use convoke_core::backend::transport::{
-    Position, ResumePoint, Settled, StreamMark, StreamNotice, Subscription,
-};
+use convoke_core::backend::transport::{Position, ResumePoint, Settled, StreamMark, StreamNotice};
 use serde_json::json;
 
 use super::{
@@ -14,7 +12,7 @@ use super::{
     info::{READ_UNTIL, REPEATS_UNTIL},
 };
 use crate::{
-    base::{error::Error, subjects::StreamSource},
+    base::error::Error,
     dead_letters::max_deliver::{MaxDeliverAdvisory, MaxDeliverWatch},
     jetstream::declare::StreamInfo,
 };
@@ -50,110 +48,100 @@ impl ConsumerInfo {
     }
 }
 
-impl EventConsumer {
-    /// Returns `true` if it is attached by [`resume`](Self::resume).
-    pub(super) fn resumes(&self) -> bool {
-        self.spec.subscription == Subscription::Node && self.source == StreamSource::Events
-    }
-
-    /// Makes the node's next consumer, and removes the one before.
-    pub(super) async fn resume(&self, cursor: &mut ConsumerCursor) -> Result<AttachedConsumer, Error> {
-        let stream = self.names.stream(self.source);
-        let state = self.stream_state(&stream, cursor).await?;
-        let first_end = *cursor.first_end.get_or_insert(state.state.last_seq);
-        let checkpoint = self.consume.resume_point().await;
-        let replaced_from =
-            self.find_replacement(&state, checkpoint.or(cursor.resume_point()), cursor).await?;
-        let prefix = format!("{}=", self.name);
-        let before = self.generations(&stream, &prefix).await?;
-        let saved = checkpoint.map(|checkpoint| checkpoint.next.sequence);
-        let (mut crashes, mut acknowledged, mut repeats_until) = (0, 0, 0);
-        let (next, read_until) = if let Some(last) = before.last() {
-            let previous = self.progress(&stream, &format!("{prefix}{last}")).await?;
-            let resumption = self.resumption(&stream, &previous, cursor).await?;
-            (crashes, cursor.suspects_until) = (resumption.crashes, resumption.suspects_until);
-            let skips_culprit = resumption.start > previous.next_unacknowledged();
-            let behind = saved.filter(|saved| *saved < resumption.start && !skips_culprit);
-            repeats_until = previous.repeats_until(behind.is_some());
-            match behind {
-                Some(saved) => {
-                    acknowledged = resumption.start.min(replaced_from.unwrap_or(u64::MAX));
-                    (saved, previous.read_until().map(|_| 0))
-                }
-                None => (resumption.start, previous.read_until()),
+/// Creates the node's next consumer, and removes the previous one.
+pub(super) async fn attach(
+    consumer: &EventConsumer,
+    cursor: &mut ConsumerCursor,
+) -> Result<AttachedConsumer, Error> {
+    let stream = consumer.names.stream(consumer.source);
+    let state = consumer.stream_state(&stream, cursor).await?;
+    let first_end = *cursor.first_end.get_or_insert(state.state.last_seq);
+    let checkpoint = consumer.consume.resume_point().await;
+    let replaced_from =
+        consumer.find_replacement(&state, checkpoint.or(cursor.resume_point()), cursor).await?;
+    let prefix = format!("{}=", consumer.name);
+    let before = consumer.generations(&stream, &prefix).await?;
+    let saved = checkpoint.map(|checkpoint| checkpoint.next.sequence);
+    let (mut crashes, mut acknowledged, mut repeats_until) = (0, 0, 0);
+    let (next, read_until) = if let Some(last) = before.last() {
+        let previous = consumer.progress(&stream, &format!("{prefix}{last}")).await?;
+        let resumption = resumption(consumer, &stream, &previous, cursor).await?;
+        (crashes, cursor.suspects_until) = (resumption.crashes, resumption.suspects_until);
+        let skips_culprit = resumption.start > previous.next_unacknowledged();
+        let behind = saved.filter(|saved| *saved < resumption.start && !skips_culprit);
+        repeats_until = previous.repeats_until(behind.is_some());
+        match behind {
+            Some(saved) => {
+                acknowledged = resumption.start.min(replaced_from.unwrap_or(u64::MAX));
+                (saved, previous.read_until().map(|_| 0))
             }
-        } else {
-            self.check_namespace().await?;
-            if saved.is_some() {
-                // The store may have been restored, and no consumer is left to show how far the node had come.
-                repeats_until = state.state.last_seq;
-            }
-            let read = cursor.flight.oldest().or(cursor.last_seen.map(|last| last + 1));
-            (saved.or(read).or(replaced_from).unwrap_or(first_end + 1), Some(0))
-        };
-        let (next, read_until) = replaced_from.map_or((next, read_until), |from| (next.min(from), Some(0)));
-        let start = self.start_within(&state, next, read_until).await?;
-        self.save_start(&state, start).await?;
-        let name = format!("{prefix}{}", before.last().map_or(0, |last| last + 1));
-        let mut config = self.config();
-        config["name"] = name.as_str().into();
-        config["durable_name"] = name.as_str().into();
-        config["deliver_policy"] = "by_start_sequence".into();
-        config["opt_start_seq"] = start.into();
-        let read_until = read_until.unwrap_or(state.state.last_seq);
-        config["metadata"] = json!({
-            CRASHES: crashes.to_string(),
-            READ_UNTIL: read_until.to_string(),
-            REPEATS_UNTIL: repeats_until.to_string(),
-        });
-        let info = self.write(&stream, &name, config, "create").await?;
-        for older in before {
-            self.remove(&stream, &format!("{prefix}{older}")).await?;
+            None => (resumption.start, previous.read_until()),
         }
-        cursor.last_seen.get_or_insert(start - 1);
-        Ok(AttachedConsumer { acknowledged, ..self.attached(&state, &info, start, cursor) })
+    } else {
+        consumer.check_namespace().await?;
+        if saved.is_some() {
+            // The store may have been restored, and no consumer is left to show how far the node had come.
+            repeats_until = state.state.last_seq;
+        }
+        let read = cursor.flight.oldest().or(cursor.last_seen.map(|last| last + 1));
+        (saved.or(read).or(replaced_from).unwrap_or(first_end + 1), Some(0))
+    };
+    let (next, read_until) = replaced_from.map_or((next, read_until), |from| (next.min(from), Some(0)));
+    let start = consumer.start_within(&state, next, read_until).await?;
+    save_start(consumer, &state, start).await?;
+    let name = format!("{prefix}{}", before.last().map_or(0, |last| last + 1));
+    let mut config = consumer.config();
+    config["name"] = name.as_str().into();
+    config["durable_name"] = name.as_str().into();
+    config["deliver_policy"] = "by_start_sequence".into();
+    config["opt_start_seq"] = start.into();
+    let read_until = read_until.unwrap_or(state.state.last_seq);
+    config["metadata"] = json!({
+        CRASHES: crashes.to_string(),
+        READ_UNTIL: read_until.to_string(),
+        REPEATS_UNTIL: repeats_until.to_string(),
+    });
+    let info = consumer.write(&stream, &name, config, "create").await?;
+    for older in before {
+        consumer.remove(&stream, &format!("{prefix}{older}")).await?;
     }
+    cursor.last_seen.get_or_insert(start - 1);
+    Ok(AttachedConsumer { acknowledged, ..consumer.attached(&state, &info, start, cursor) })
+}
 
-    /// Saves the start in the checkpoint, which decides if the consumer is lost.
-    async fn save_start(&self, stream: &StreamInfo, start: u64) -> Result<(), Error> {
-        let at = |sequence| Position { epoch: stream.epoch(), sequence };
-        let newest = stream.newest().map(|(sequence, stored)| StreamMark::new(at(sequence), stored));
-        self.consume.notice(StreamNotice::Resumed(ResumePoint::new(at(start), newest)));
-        if self.consume.resume_point().await.is_none() {
-            return Ok(());
-        }
-        match self.consume.save_checkpoint().await {
-            Settled::Done if !self.consume.needs_resume() => Ok(()),
-            _ => Err(Error::unavailable("failed to save the checkpoint")),
-        }
+/// Saves the start in the checkpoint, which decides if the consumer is lost.
+async fn save_start(consumer: &EventConsumer, stream: &StreamInfo, start: u64) -> Result<(), Error> {
+    let at = |sequence| Position { epoch: stream.epoch(), sequence };
+    let newest = stream.newest().map(|(sequence, stored)| StreamMark::new(at(sequence), stored));
+    consumer.consume.notice(StreamNotice::Resumed(ResumePoint::new(at(start), newest)));
+    if consumer.consume.resume_point().await.is_none() {
+        return Ok(());
     }
+    match consumer.consume.save_checkpoint().await {
+        Settled::Done if !consumer.consume.needs_resume() => Ok(()),
+        _ => Err(Error::unavailable("failed to save the checkpoint")),
+    }
+}
 
-    async fn resumption(
-        &self,
-        stream: &str,
-        progress: &ConsumerInfo,
-        cursor: &ConsumerCursor,
-    ) -> Result<Resumption, Error> {
-        let deliveries_max = self.config.deliveries_max;
-        let resumption = progress.resumption(cursor.epoch.is_none(), (deliveries_max / 2).max(1));
-        let alone = progress.delivered.consumer_seq == progress.ack_floor.consumer_seq + 1;
-        if resumption.crashes < deliveries_max || !alone {
-            return Ok(resumption);
-        }
-        // the only event that was in hand, and none behind it was handled
-        let culprit = progress.delivered.stream_seq;
-        let given_up = MaxDeliverAdvisory::of(stream, &self.name, culprit, resumption.crashes);
-        MaxDeliverWatch { names: self.names.clone(), server: self.server.clone(), node: Default::default() }
-            .give_up(&given_up)
-            .await
-            .map_err(|error| self.failed(&error))?;
-        Ok(Resumption { start: culprit + 1, crashes: 0, suspects_until: 0 })
+async fn resumption(
+    consumer: &EventConsumer,
+    stream: &str,
+    progress: &ConsumerInfo,
+    cursor: &ConsumerCursor,
+) -> Result<Resumption, Error> {
+    let deliveries_max = consumer.config.deliveries_max;
+    let resumption = progress.resumption(cursor.epoch.is_none(), (deliveries_max / 2).max(1));
+    let alone = progress.delivered.consumer_seq == progress.ack_floor.consumer_seq + 1;
+    if resumption.crashes < deliveries_max || !alone {
+        return Ok(resumption);
     }
-
-    /// Messages that may be in hand now.
-    pub(super) fn in_flight_max(&self, cursor: &ConsumerCursor) -> usize {
-        if cursor.has_suspects() { 1 } else { self.spec.in_flight_max.max(1) }
-    }
+    // the only event that was in hand, and none behind it was handled
+    let culprit = progress.delivered.stream_seq;
+    let given_up = MaxDeliverAdvisory::of(stream, &consumer.name, culprit, resumption.crashes);
+    let (names, server) = (consumer.names.clone(), consumer.server.clone());
+    let watch = MaxDeliverWatch { names, server, node: Default::default() };
+    watch.give_up(&given_up).await.map_err(|error| consumer.failed(&error))?;
+    Ok(Resumption { start: culprit + 1, crashes: 0, suspects_until: 0 })
 }
 
 impl ConsumerCursor {

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     base::{
         error::Error,
-        subjects::{ConsumerPartitions, StreamSource},
+        subjects::{ConsumerPartitions, NodeSubjects, StreamSource},
     },
     jetstream::declare::StreamInfo,
 };
@@ -67,52 +67,45 @@ impl GroupSelection {
     pub(crate) fn pending_rewind(&self, info: &ConsumerInfo) -> Option<u64> {
         self.rewind.filter(|rewind| info.metadata(REWIND) != Some(rewind.id)).map(|rewind| rewind.sequence)
     }
-}
-
-impl EventConsumer {
-    fn names_of<'a>(&self, info: &'a ConsumerInfo) -> BTreeSet<&'a str> {
-        info.filters().into_iter().filter_map(|filter| self.names.stored_name(filter)).collect()
-    }
 
     /// Returns `true` if the consumer reads what is selected.
-    pub(super) fn follows(&self, info: &ConsumerInfo, selection: &GroupSelection) -> bool {
-        self.names_of(info).into_iter().eq(&selection.names) && selection.pending_rewind(info).is_none()
+    pub(super) fn is_read_by(&self, info: &ConsumerInfo, subjects: &NodeSubjects) -> bool {
+        names_of(info, subjects).into_iter().eq(&self.names) && self.pending_rewind(info).is_none()
     }
 
     /// The configuration of the consumer that takes over from `previous`. Events from `replaced_from` on are read again.
     pub(super) async fn successor(
         &self,
+        consumer: &EventConsumer,
         stream: &StreamInfo,
         previous: Option<&ConsumerInfo>,
-        selection: &GroupSelection,
         replaced_from: Option<u64>,
     ) -> Result<Value, Error> {
         let (mut positions, mut start, mut read_until) = (BTreeMap::new(), stream.first_kept(), 0);
         let (mut unread_from, mut repeats_until) = (BTreeMap::new(), 0);
         if let Some(previous) = previous {
             let next =
-                self.start_within(stream, previous.next_unacknowledged(), previous.read_until()).await?;
-            unread_from = self.unread_from(stream, previous, selection, next);
-            repeats_until = previous.repeats_until(selection.pending_rewind(previous).is_some());
+                consumer.start_within(stream, previous.next_unacknowledged(), previous.read_until()).await?;
+            unread_from = self.unread_from(consumer, stream, previous, next);
+            repeats_until = previous.repeats_until(self.pending_rewind(previous).is_some());
             positions = TypePositions::of(previous).0;
-            for name in self.names_of(previous) {
+            for name in names_of(previous, &consumer.names) {
                 let position = positions.entry(name.to_owned()).or_default();
                 *position = next.max(*position);
             }
-            let back_to = selection.pending_rewind(previous).into_iter().chain(replaced_from).min();
+            let back_to = self.pending_rewind(previous).into_iter().chain(replaced_from).min();
             positions
                 .values_mut()
                 .for_each(|position| *position = back_to.unwrap_or(u64::MAX).min(*position));
-            start = self.first_unhandled(&positions, &selection.names, next).await?.max(start);
+            start = self.first_unhandled(consumer, &positions, next).await?.max(start);
             let is_valid = start == next && back_to.is_none();
             read_until = previous.read_until().unwrap_or(stream.state.last_seq) * u64::from(is_valid);
         }
         // A type that is read and has no entry is at the consumer's own position. One that is not read is at the beginning.
-        let implied =
-            |name: &String| if selection.names.contains(name) { start } else { stream.first_kept() };
+        let implied = |name: &String| if self.names.contains(name) { start } else { stream.first_kept() };
         positions.retain(|name, position| *position > implied(name));
-        let mut config = self.config();
-        config["filter_subjects"] = self.filters(&selection.names).into();
+        let mut config = consumer.config();
+        config["filter_subjects"] = consumer.filters(&self.names).into();
         config["deliver_policy"] = "by_start_sequence".into();
         config["opt_start_seq"] = start.into();
         config["metadata"] = json!({
@@ -120,7 +113,7 @@ impl EventConsumer {
             REPEATS_UNTIL: repeats_until.to_string(),
             UNREAD_FROM: json!(unread_from).to_string(),
             POSITIONS: json!(positions).to_string(),
-            REWIND: json!(selection.rewind.map(|rewind| rewind.id)).to_string(),
+            REWIND: json!(self.rewind.map(|rewind| rewind.id)).to_string(),
         });
         Ok(config)
     }
@@ -128,20 +121,21 @@ impl EventConsumer {
     /// Notes where the types that are dropped were last read. Reports a gap if a type returns after the stream has passed that.
     fn unread_from(
         &self,
+        consumer: &EventConsumer,
         stream: &StreamInfo,
         previous: &ConsumerInfo,
-        selection: &GroupSelection,
         next: u64,
     ) -> BTreeMap<String, u64> {
         let mut unread_from: BTreeMap<String, u64> = previous.metadata(UNREAD_FROM).unwrap_or_default();
-        let returning = selection.names.iter().filter_map(|name| unread_from.remove(name));
+        let returning = self.names.iter().filter_map(|name| unread_from.remove(name));
         if let Some(first) = returning.min().filter(|first| *first < stream.first_kept()) {
-            self.consume
+            consumer
+                .consume
                 .notice(StreamNotice::Gap(StreamGap::Expired { first, last: stream.first_kept() - 1 }));
         }
         let from = if previous.waiting() == 0 { stream.state.last_seq + 1 } else { next };
-        let dropped = self.names_of(previous).into_iter().map(str::to_owned);
-        unread_from.extend(dropped.filter(|name| !selection.names.contains(name)).map(|name| (name, from)));
+        let dropped = names_of(previous, &consumer.names).into_iter().map(str::to_owned);
+        unread_from.extend(dropped.filter(|name| !self.names.contains(name)).map(|name| (name, from)));
         unread_from
     }
 
@@ -149,28 +143,33 @@ impl EventConsumer {
     /// that was never published.
     async fn first_unhandled(
         &self,
+        consumer: &EventConsumer,
         positions: &BTreeMap<String, u64>,
-        names: &[String],
         next: u64,
     ) -> Result<u64, Error> {
-        let partitions = match self.partitions {
+        let partitions = match consumer.partitions {
             ConsumerPartitions::Range(_) => ConsumerPartitions::All, // one lookup instead of four
             other => other,
         };
         let mut first = next;
-        for name in names {
+        for name in &self.names {
             let position = positions.get(name).copied().unwrap_or(1);
-            for subject in self.names.stored_in(StreamSource::Events, partitions, name) {
+            for subject in consumer.names.stored_in(StreamSource::Events, partitions, name) {
                 if position < first {
-                    let found = self
+                    let found = consumer
                         .events()
                         .next_of(&subject, position)
                         .await
-                        .map_err(|error| self.failed(&error))?;
+                        .map_err(|error| consumer.failed(&error))?;
                     first = found.map_or(first, |(sequence, _)| sequence.min(first));
                 }
             }
         }
         Ok(first)
     }
+}
+
+/// The wire names in a consumer's filters.
+fn names_of<'a>(info: &'a ConsumerInfo, subjects: &NodeSubjects) -> BTreeSet<&'a str> {
+    info.filters().into_iter().filter_map(|filter| subjects.stored_name(filter)).collect()
 }

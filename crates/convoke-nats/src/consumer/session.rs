@@ -4,22 +4,15 @@ mod dispatch;
 mod position;
 mod progress;
 
-use std::{
-    borrow::Cow,
-    collections::VecDeque,
-    pin::pin,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{borrow::Cow, collections::VecDeque, pin::pin, sync::atomic::Ordering, time::Duration};
 
 use async_nats::{Message, StatusCode, Subject, Subscriber};
-use convoke_core::backend::transport::{InFlightPlace, InFlightWindow, Incoming, Subscription};
+use convoke_core::backend::transport::{InFlightWindow, Incoming};
 use futures_util::future::Fuse;
 use tokio::time::{Instant, interval_at, timeout};
 
 use super::{
-    AttachedConsumer, ConsumerCursor, EventConsumer, ack::NAK, checkpoint_batch::CheckpointBatch,
-    heartbeat::ServerSilence, pull,
+    AttachedConsumer, ConsumerCursor, EventConsumer, Settling, ack::NAK, heartbeat::ServerSilence, pull,
 };
 use crate::{
     base::{
@@ -52,9 +45,11 @@ pub(super) enum SessionEnd {
     Lacks(String),
 }
 
-/// The state of a session between events.
-struct ConsumerSession {
-    consumer: AttachedConsumer,
+/// Reads an attached consumer, and passes its messages to the handlers.
+struct ConsumerSession<'a> {
+    consumer: &'a EventConsumer,
+    cursor: &'a mut ConsumerCursor,
+    attached: AttachedConsumer,
     inbox: Subject,
     next: Subject,
     pull: pull::PullPlanner,
@@ -68,103 +63,119 @@ struct ConsumerSession {
     noted: (u64, Instant),
     /// The wire name of an event that stops this range. The session ends when the events before it are settled.
     lacks: Option<String>,
-    /// Events that came and have no place among those in hand yet: one consumer has no more than may be in hand.
+    /// A group's events that wait for a place in its window. The consumer's own in-flight limit bounds them.
     backlog: VecDeque<(Incoming, u64)>,
-    /// Handled events that wait for the checkpoint. Only a node's own events have one.
-    checkpoint_batch: Option<Arc<CheckpointBatch>>,
     /// The places that waiting events had added to the window at the last pull.
     extra: usize,
     /// True if the session ended at an event of a newer release.
     met_newer: bool,
 }
 
-impl EventConsumer {
-    pub(super) async fn session(
-        &self,
-        attached: AttachedConsumer,
-        cursor: &mut ConsumerCursor,
-    ) -> SessionEnd {
-        let client = self.server.link.client();
-        let Ok(Ok(subscriber)) = timeout(ROOM_WAIT, client.subscribe(attached.inbox.clone())).await else {
-            return SessionEnd::Lost("the connection's send buffer is full".into());
-        };
-        let mut session = self.begin(attached);
-        let end = self.read(subscriber, &mut session, cursor).await;
-        for (_, sequence) in session.backlog {
-            // nobody has it in hand: it comes again, to the next reader of the range or to any member
-            if let Some(ack) = cursor.flight.end(sequence)
-                && !self.in_order()
-                && matches!(end, SessionEnd::Left)
-            {
-                self.server.work.handed_back.fetch_add(1, Ordering::Relaxed);
-                drop(post(self.server.link.client(), &ack.subject, None, NAK));
-            }
+/// Reads the attached consumer until the node leaves, or the session cannot go on.
+pub(super) async fn run(
+    consumer: &EventConsumer,
+    attached: AttachedConsumer,
+    cursor: &mut ConsumerCursor,
+) -> SessionEnd {
+    let client = consumer.server.link.client();
+    let Ok(Ok(subscriber)) = timeout(ROOM_WAIT, client.subscribe(attached.inbox.clone())).await else {
+        return SessionEnd::Lost("the connection's send buffer is full".into());
+    };
+    let mut session = ConsumerSession::new(consumer, attached, cursor);
+    let end = session.read(subscriber).await;
+    for (_, sequence) in session.backlog {
+        // No handler has started on it. It is redelivered to the range's next reader, or to any member.
+        if let Some(ack) = session.cursor.flight.end(sequence)
+            && !consumer.in_order()
+            && matches!(end, SessionEnd::Left)
+        {
+            consumer.server.work.handed_back.fetch_add(1, Ordering::Relaxed);
+            drop(post(consumer.server.link.client(), &ack.subject, None, NAK));
         }
-        if session.met_newer {
-            drop(timeout(dispatch::NEWER_PAUSE, self.told_to_end()).await); // either ends the pause
+    }
+    if session.met_newer {
+        drop(timeout(dispatch::NEWER_PAUSE, consumer.told_to_end()).await); // either ends the pause
+    }
+    end
+}
+
+impl<'a> ConsumerSession<'a> {
+    fn new(consumer: &'a EventConsumer, attached: AttachedConsumer, cursor: &'a mut ConsumerCursor) -> Self {
+        let ack_wait =
+            attached.ack_wait.unwrap_or(Duration::MAX).max(ACK_WAIT_MIN).min(consumer.config.ack_wait);
+        let tick = (ack_wait / 3).min(pull::HEARTBEAT);
+        let next = format!("CONSUMER.MSG.NEXT.{}.{}", consumer.names.stream(consumer.source), attached.name);
+        Self {
+            inbox: attached.inbox.as_str().into(),
+            next: consumer.server.link.api_subject(&next).into(),
+            pull: pull::PullPlanner::new(attached.batch_max),
+            inline: InlinePoll::default(),
+            silence: ServerSilence::new(tick, Instant::now()),
+            tick,
+            ack_wait,
+            consumer,
+            cursor,
+            attached,
+            lookup: Fuse::terminated(),
+            noted: (0, Instant::now()),
+            lacks: None,
+            extra: 0,
+            met_newer: false,
+            backlog: VecDeque::new(),
         }
-        end
     }
 
-    async fn read(
-        &self,
-        mut subscriber: Subscriber,
-        session: &mut ConsumerSession,
-        cursor: &mut ConsumerCursor,
-    ) -> SessionEnd {
-        let mut link = self.server.link.watch();
+    async fn read(&mut self, mut subscriber: Subscriber) -> SessionEnd {
+        let mut link = self.consumer.server.link.watch();
         let breaks = link.borrow_and_update().breaks;
-        if !self.server.link.is_connected() {
+        if !self.consumer.server.link.is_connected() {
             return SessionEnd::Lost("the connection broke".into());
         }
-        let mut ticks = interval_at(Instant::now() + session.tick, session.tick);
+        let mut ticks = interval_at(Instant::now() + self.tick, self.tick);
         let mut progressed = Instant::now();
-        let mut leaving = pin!(self.told_to_end());
-        let window = self.consume.window().filter(|_| self.source == StreamSource::Events);
+        let mut leaving = pin!(self.consumer.told_to_end());
+        let window = self.consumer.consume.window().filter(|_| self.consumer.source == StreamSource::Events);
         loop {
             // Not in the branch of the ticks, which a steady flow of events can starve.
-            if progressed.elapsed() >= session.ack_wait / 4 {
+            if progressed.elapsed() >= self.ack_wait / 4 {
                 progressed = Instant::now();
-                self.tell_progress(cursor);
+                progress::tell(self.consumer, &self.cursor.flight);
             }
-            session.extra = window.as_ref().map_or(0, InFlightWindow::extra);
-            match &session.lacks {
-                Some(name) if cursor.flight.len() == 0 => return SessionEnd::Lacks(name.clone()),
+            self.extra = window.as_ref().map_or(0, InFlightWindow::extra);
+            match &self.lacks {
+                Some(name) if self.cursor.flight.len() == 0 => return SessionEnd::Lacks(name.clone()),
                 Some(_) => {}
-                None => self.ask_for_more(session, cursor),
+                None => self.ask_for_more(),
             }
-            if self.source == StreamSource::Events && !self.in_order() {
-                self.tell_caught_up(session, cursor);
+            if self.consumer.source == StreamSource::Events && !self.consumer.in_order() {
+                self.tell_caught_up();
             }
             tokio::select! {
                 biased;
-                message = session.inline.next(&mut subscriber) => match message {
-                    Some(first) => {
-                        let end = self.receive_and_checkpoint(first, &mut subscriber, session, cursor);
-                        if let Some(end) = end {
-                            return end;
-                        }
-                    }
+                message = self.inline.next(&mut subscriber) => match message {
+                    Some(first) => if let Some(end) = self.receive_ready(first, &mut subscriber) {
+                        return end;
+                    },
                     None => return SessionEnd::Lost("the connection was closed".into()),
                 },
-                () = &mut leaving => return self.leave(subscriber, session).await,
-                () = cursor.flight.settled.notified() => if cursor.flight.is_broken() {
+                () = &mut leaving => return self.leave(subscriber).await,
+                () = self.cursor.flight.settled.notified() => if self.cursor.flight.is_broken() {
                     return SessionEnd::HandedBack;
                 },
-                place = self.place(), if !session.backlog.is_empty() => self.hand_over_next(place, session, cursor),
-                () = widened(window.as_ref(), session.extra), if session.pull.outstanding() == 0 => {}
-                found = &mut session.lookup => found.iter().for_each(|found| self.looked_up(found, session, cursor)),
+                place = self.consumer.settling.place(), if !self.backlog.is_empty() => self.hand_over_next(place),
+                () = widened(window.as_ref(), self.extra), if self.pull.outstanding() == 0 => {}
+                found = &mut self.lookup => found.iter().for_each(|found| self.looked_up(found)),
                 changed = link.changed() => {
                     if changed.is_err() || link.borrow_and_update().breaks != breaks {
                         return SessionEnd::Lost("the connection broke".into());
                     }
                 }
                 _ = ticks.tick() => {
-                    if self.resumes() && self.consume.needs_resume() {
+                    if self.consumer.settling.checkpoint().is_some() && self.consumer.consume.needs_resume() {
                         return SessionEnd::Lost("the checkpoint has moved back".into());
                     }
-                    self.look_up(session, cursor);
-                    if session.silence.lasts(Instant::now()) && session.pull.outstanding() > 0 {
+                    self.look_up();
+                    if self.silence.lasts(Instant::now()) && self.pull.outstanding() > 0 {
                         return SessionEnd::Lost("the server is not responding".into());
                     }
                 }
@@ -172,112 +183,70 @@ impl EventConsumer {
         }
     }
 
-    /// Waits for a place among the events in hand. `None`: they are not counted.
-    async fn place(&self) -> Option<InFlightPlace> {
-        Some(self.room.as_ref()?.enter().await)
-    }
-
-    fn begin(&self, consumer: AttachedConsumer) -> ConsumerSession {
-        let ack_wait = consumer.ack_wait.unwrap_or(Duration::MAX).max(ACK_WAIT_MIN).min(self.config.ack_wait);
-        let tick = (ack_wait / 3).min(pull::HEARTBEAT);
-        let next = format!("CONSUMER.MSG.NEXT.{}.{}", self.names.stream(self.source), consumer.name);
-        ConsumerSession {
-            inbox: consumer.inbox.as_str().into(),
-            next: self.server.link.api_subject(&next).into(),
-            pull: pull::PullPlanner::new(consumer.batch_max),
-            inline: InlinePoll::default(),
-            silence: ServerSilence::new(tick, Instant::now()),
-            tick,
-            ack_wait,
-            consumer,
-            lookup: Fuse::terminated(),
-            noted: (0, Instant::now()),
-            lacks: None,
-            extra: 0,
-            met_newer: false,
-            backlog: VecDeque::new(),
-            checkpoint_batch: self
-                .resumes()
-                .then(|| CheckpointBatch::new(Arc::clone(&self.consume), Arc::clone(&self.server.work))),
-        }
-    }
-
-    fn acks(&self) -> bool {
-        self.spec.subscription != Subscription::View
-    }
-
-    fn ask_for_more(&self, session: &mut ConsumerSession, cursor: &mut ConsumerCursor) {
+    fn ask_for_more(&mut self) {
+        let has_suspects = self.cursor.has_suspects();
         // The consumers of a group share the extra places, so each also counts the events for which it has no place.
-        let extra = if cursor.has_suspects() { 0 } else { session.extra };
-        let in_flight = cursor.flight.len().saturating_sub(extra).max(session.backlog.len());
-        let limit = match &mut cursor.window {
-            Some(window) => window.limit(in_flight, session.pull.outstanding()),
-            None => self.in_flight_max(cursor),
+        let extra = if has_suspects { 0 } else { self.extra };
+        let in_flight = self.cursor.flight.len().saturating_sub(extra).max(self.backlog.len());
+        let limit = match &mut self.cursor.window {
+            Some(window) => window.limit(in_flight, self.pull.outstanding()),
+            None if has_suspects => 1,
+            None => self.consumer.spec.in_flight_max.max(1),
         };
-        let Some(events) = session.pull.wanted(in_flight, limit) else {
+        let Some(events) = self.pull.wanted(in_flight, limit) else {
             return;
         };
-        let bytes_max = match self.source {
-            StreamSource::Events => self.config.events.event_bytes_max,
-            StreamSource::Jobs | StreamSource::Due => self.config.jobs.job_bytes_max,
+        let EventConsumer { server, config, source, .. } = self.consumer;
+        let bytes_max = match source {
+            StreamSource::Events => config.events.event_bytes_max,
+            StreamSource::Jobs | StreamSource::Due => config.jobs.job_bytes_max,
             StreamSource::Replays | StreamSource::MaxDeliver => {
-                self.config.events.event_bytes_max.max(self.config.jobs.job_bytes_max)
+                config.events.event_bytes_max.max(config.jobs.job_bytes_max)
             }
         };
-        let request = pull::request(events, self.server.limits.message_bytes(bytes_max));
-        session.silence.heard(Instant::now());
-        // one that is lost is made again when the server's heartbeats stay away
-        drop(post_asking(self.server.link.client(), &session.next, &session.inbox, request));
+        let request = pull::request(events, server.limits.message_bytes(bytes_max));
+        self.silence.heard(Instant::now());
+        // If the request is lost, the server's heartbeats stop and the consumer attaches again.
+        drop(post_asking(server.link.client(), &self.next, &self.inbox, request));
     }
 
-    /// Takes a message and those that have come behind it, and saves one checkpoint for their events. `Some` when the session
-    /// cannot go on.
-    fn receive_and_checkpoint(
-        &self,
-        first: Message,
-        subscriber: &mut Subscriber,
-        session: &mut ConsumerSession,
-        cursor: &mut ConsumerCursor,
-    ) -> Option<SessionEnd> {
-        let end = ready_messages(first, subscriber).find_map(|message| self.heard(message, session, cursor));
-        if let Some(checkpoint_batch) = &session.checkpoint_batch {
-            checkpoint_batch.start_save();
+    /// Takes a message and those that are ready behind it, and saves one checkpoint for their events. Returns an end if the
+    /// session cannot go on.
+    fn receive_ready(&mut self, first: Message, subscriber: &mut Subscriber) -> Option<SessionEnd> {
+        let end = ready_messages(first, subscriber).find_map(|message| {
+            let received = Instant::now();
+            self.silence.heard(received);
+            match message.status {
+                None => self.receive(message, received),
+                Some(status) => self.receive_status(status, &message),
+            }
+        });
+        if let Settling::Checkpoint(batch) = &self.consumer.settling {
+            batch.start_save();
         }
         end
     }
 
-    /// A message from the consumer. `Some` when the session cannot go on.
-    fn heard(
-        &self,
-        message: Message,
-        session: &mut ConsumerSession,
-        cursor: &mut ConsumerCursor,
-    ) -> Option<SessionEnd> {
-        let received = Instant::now();
-        session.silence.heard(received);
-        let Some(status) = message.status else {
-            session.pull.arrived();
-            return self.receive(message, received, session, cursor);
-        };
+    /// Takes a heartbeat or the end of a pull request. Returns an end if the session cannot go on.
+    fn receive_status(&mut self, status: StatusCode, message: &Message) -> Option<SessionEnd> {
+        let EventConsumer { server, name, .. } = self.consumer;
         match status {
             StatusCode::IDLE_HEARTBEAT => {
-                if session.pull.outstanding() > 0 {
-                    cursor.caught_up.nothing_waits();
+                if self.pull.outstanding() > 0 {
+                    self.cursor.caught_up.nothing_waits();
                 }
-                self.note_heartbeat(&message, session, cursor);
+                self.note_heartbeat(message);
             }
-            StatusCode::NOT_FOUND | StatusCode::TIMEOUT => session.pull.ended(pull::unsent(&message)),
-            StatusCode::REQUEST_TERMINATED if pull::is_complete(&message) => {
-                session.pull.ended(pull::unsent(&message))
+            StatusCode::NOT_FOUND | StatusCode::TIMEOUT => self.pull.ended(pull::unsent(message)),
+            StatusCode::REQUEST_TERMINATED if pull::is_complete(message) => {
+                self.pull.ended(pull::unsent(message))
             }
             StatusCode::REQUEST_TERMINATED => {
                 let why = message.description.as_deref().unwrap_or("no reason given");
                 if why.starts_with("Exceeded") {
-                    let sentence = format!(
-                        "the consumer {} receives no events ({why}): raise the server's limit",
-                        self.name
-                    );
-                    self.server.link.troubles().tell(IncidentKind::PullRefused, sentence);
+                    let sentence =
+                        format!("the consumer {name} receives no events ({why}): raise the server's limit");
+                    server.link.troubles().tell(IncidentKind::PullRefused, sentence);
                 }
                 return Some(SessionEnd::Lost(format!("the server ended it: {why}").into()));
             }
@@ -285,29 +254,29 @@ impl EventConsumer {
                 return Some(SessionEnd::Lost("it does not exist on the server".into()));
             }
             other => {
-                tracing::debug!(consumer = self.name, status = other.as_u16(), "ignored an unexpected status")
+                tracing::debug!(consumer = name, status = other.as_u16(), "ignored an unexpected status")
             }
         }
         None
     }
 
-    /// Stops asking, and gives back what was sent to us meanwhile once the server sends no more.
-    async fn leave(&self, subscriber: Subscriber, session: &mut ConsumerSession) -> SessionEnd {
-        let mut given_back = Vec::new();
-        if session.pull.outstanding() > 0 {
+    /// Stops pulling. Once the server sends no more, it nacks the messages that arrived meanwhile.
+    async fn leave(&mut self, subscriber: Subscriber) -> SessionEnd {
+        let (server, mut given_back) = (&self.consumer.server, Vec::new());
+        if self.pull.outstanding() > 0 {
             let deadline = Instant::now() + LEAVE_MAX;
             let take = |message| {
                 if let Message { status: None, reply: Some(ack), .. } = message {
                     given_back.push(ack);
                 }
             };
-            // before the hand-backs, or the server would send them to us again
-            leave(subscriber, &self.server.link, &self.server.requests, deadline, take).await;
+            // This comes before the nacks, or the server would send the messages to us again.
+            leave(subscriber, &server.link, &server.requests, deadline, take).await;
         }
-        if self.acks() && !self.in_order() {
+        if self.consumer.settling.acks() && !self.consumer.in_order() {
             for ack in &given_back {
-                self.server.work.handed_back.fetch_add(1, Ordering::Relaxed);
-                drop(post(self.server.link.client(), ack, None, NAK)); // else it is delivered again after the ack wait
+                server.work.handed_back.fetch_add(1, Ordering::Relaxed);
+                drop(post(server.link.client(), ack, None, NAK)); // else it is delivered again after the ack wait
             }
         }
         SessionEnd::Left

@@ -49,10 +49,10 @@ impl EventConsumer {
         let latest = generations.last().copied();
         let name = latest.map_or_else(|| self.name.clone(), |latest| self.unkeyed_successor(latest).name);
         let current = self.progress(&stream, &name).await?;
-        if !self.follows(&current, selection) || selection.mixed && latest.is_none() {
+        if !selection.is_read_by(&current, &self.names) || selection.mixed && latest.is_none() {
             let state = self.events().info().await.map_err(|error| self.failed(&error))?;
             let next = self.unkeyed_successor(latest.map_or(1, |latest| latest + 1));
-            let config = next.successor(&state, Some(&current), selection, None).await?;
+            let config = selection.successor(&next, &state, Some(&current), None).await?;
             self.write(&stream, &next.name, config, "create").await?;
         } else if generations.pop().is_none() {
             return Ok(false);

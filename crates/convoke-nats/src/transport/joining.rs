@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use convoke_core::backend::transport::{
-    Consume, ConsumeSpec, InFlightWindow, Serve, ServeSpec, Subscription, TransportError, TransportErrorKind,
+    Consume, ConsumeSpec, Serve, ServeSpec, Subscription, TransportError, TransportErrorKind,
 };
 use tokio::{
     sync::oneshot,
@@ -18,7 +18,7 @@ use crate::{
         task::spawn_owned,
     },
     connection::denied::DeniedSubject,
-    consumer::EventConsumer,
+    consumer::{EventConsumer, Settling},
     dead_letters::max_deliver::MaxDeliverWatch,
     jobs::JobSupervisor,
     partitions::{GroupMembers, PartitionRebalancer},
@@ -176,10 +176,7 @@ impl Transport {
                 [replays()?, events].map(|consumer| self.start_task(|attached| consumer.run(attached))).into()
             }
             Subscription::Group(group) => {
-                // Several consumers read for a group, and share one bound.
-                let room = events.consume.window().or_else(|| Some(InFlightWindow::new(spec.in_flight_max)));
-                let (rebalancer, replays) =
-                    (self.rebalancer(EventConsumer { room, ..events }, group.clone())?, replays()?);
+                let (rebalancer, replays) = (self.rebalancer(events, group.clone())?, replays()?);
                 vec![self.start_task(|attached| rebalancer.run(replays, attached))]
             }
         })
@@ -205,12 +202,12 @@ impl Transport {
             server: self.server.clone(),
             names: self.names()?.clone(),
             config: self.config.clone(),
+            settling: Settling::new(&spec, source, &consume, &self.server.work),
             spec,
             consume,
             source,
             name: name.to_owned(),
             partitions: ConsumerPartitions::All,
-            room: None,
             over: None,
         })
     }

@@ -11,7 +11,7 @@ use convoke_core::{
     BoxFuture,
     backend::format::NewerFormat,
     backend::transport::{
-        Consume, Envelope, InFlightPlace, Incoming, Payload, Position, Settled, StreamNotice, Subscription,
+        Consume, Envelope, InFlightPlace, Incoming, Payload, Position, Settled, StreamNotice,
         TransportErrorKind,
     },
     dead_letter::DeadLetter,
@@ -26,7 +26,7 @@ use crate::{
     },
     connection::fire::post,
     consumer::{
-        ConsumerCursor, EventConsumer,
+        EventConsumer, Settling,
         ack::{ACK, EventSettlement, NAK_PAUSE, nak_after, pause},
         delivery::DeliveryInfo,
         in_flight::AckSubject,
@@ -42,149 +42,125 @@ const KEEP_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// The interval at which a node meets a message of a newer release again.
 pub(super) const NEWER_PAUSE: Duration = Duration::from_secs(2);
 
-impl EventConsumer {
+impl ConsumerSession<'_> {
     /// Takes a delivery. Returns an end if the session cannot go on.
-    pub(super) fn receive(
-        &self,
-        mut message: Message,
-        received: Instant,
-        session: &mut ConsumerSession,
-        cursor: &mut ConsumerCursor,
-    ) -> Option<SessionEnd> {
+    pub(super) fn receive(&mut self, mut message: Message, received: Instant) -> Option<SessionEnd> {
+        let consumer = self.consumer;
+        self.pull.arrived();
         // The reply subject is for the acknowledgement, and names no sender.
         let ack = message.reply.take().unwrap_or_else(|| Subject::from_static(""));
         let Some(delivery) = DeliveryInfo::read(&ack) else {
-            tracing::warn!(consumer = self.name, "dropped a message that did not come from a stream");
+            tracing::warn!(consumer = consumer.name, "dropped a message that did not come from a stream");
             return None;
         };
-        if let Some(end) = self.note_delivery(&delivery, session) {
+        if let Some(end) = self.note_delivery(&delivery) {
             return Some(end);
         }
         let DeliveryInfo { sequence, deliveries, stored, .. } = delivery;
-        if self.partitions != ConsumerPartitions::All
-            && !self.is_for_this_member(&message, &ack, &delivery, session)
+        if consumer.partitions != ConsumerPartitions::All
+            && !self.is_for_this_member(&message, &ack, &delivery)
         {
             return None;
         }
         let newer = wire::check_format(&message).err();
-        if let Some(newer) = newer.as_ref().filter(|_| self.keeps_order()) {
-            // Its key is unknown, so all later events wait with it. The next attach starts at this one again.
-            self.server.health.newer_records.report(newer);
-            session.met_newer = true;
+        if let Some(newer) = &newer
+            && (consumer.is_exclusive() || !consumer.settling.acks())
+        {
+            // Only this node reads the consumer, and it handles the events of a key in order. This event's key is unknown, so
+            // all later events wait with it. The next attach starts at this one again.
+            consumer.server.health.newer_records.report(newer);
+            self.met_newer = true;
             return Some(SessionEnd::Lost(format!("stream sequence {sequence}: {newer}").into()));
         }
-        if cursor.flight.begin(sequence, AckSubject { subject: ack, deliveries, stored }) {
+        if self.cursor.flight.begin(sequence, AckSubject { subject: ack, deliveries, stored }) {
             if let Some(newer) = newer {
-                let leave = || self.leave_to_newer_node(newer, deliveries);
-                self.hand_over(received, sequence, None, session, cursor, leave);
+                let leave = || leave_to_newer_node(consumer, newer, deliveries);
+                self.hand_over(received, sequence, None, leave);
                 return None;
             }
-            if session.extra > self.spec.in_flight_max {
+            if self.extra > consumer.spec.in_flight_max {
                 // A payload is a slice of the connection's read buffer, which it would keep alive while it waits.
                 message.payload = Bytes::copy_from_slice(&message.payload);
             }
-            self.dispatch(message, &delivery, received, session, cursor);
+            self.dispatch(message, &delivery, received);
         }
         None
     }
 
-    /// Returns `true` if only this node reads the consumer, and handles the events of a key in order.
-    fn keeps_order(&self) -> bool {
-        self.source == StreamSource::Events
-            && (self.in_order() || matches!(self.spec.subscription, Subscription::Node | Subscription::View))
-    }
-
-    /// Nacks a message of a newer release, so that a node of that release can take it. Once half of its deliveries are used up,
-    /// this node keeps it until it stops, or the server would give it up.
-    fn leave_to_newer_node(&self, newer: NewerFormat, deliveries: i64) -> BoxFuture<'static, Settled> {
-        let (consumer, keeps) = (self.clone(), deliveries >= i64::from(self.config.deliveries_max / 2));
-        Box::pin(async move {
-            loop {
-                consumer.server.health.newer_records.report(&newer);
-                if timeout(NEWER_PAUSE, consumer.told_to_end()).await.is_ok() || !keeps {
-                    return Settled::HandBack;
-                }
-            }
-        })
-    }
-
     /// Returns `true` if this member is to handle an event of its group. Members of two versions know different names.
-    fn is_for_this_member(
-        &self,
-        message: &Message,
-        ack: &Subject,
-        delivery: &DeliveryInfo,
-        session: &mut ConsumerSession,
-    ) -> bool {
-        if session.lacks.is_some() {
+    fn is_for_this_member(&mut self, message: &Message, ack: &Subject, delivery: &DeliveryInfo) -> bool {
+        if self.lacks.is_some() {
             return false; // the range's next reader gets it again
         }
-        let Some(name) = self.names.stored_name(&message.subject) else { return true };
-        let answer = if session.consumer.handled.has_handled(name, delivery.sequence) {
+        let Some(name) = self.consumer.names.stored_name(&message.subject) else { return true };
+        let answer = if self.attached.handled.has_handled(name, delivery.sequence) {
             ACK
-        } else if self.spec.names.contains(&name) {
+        } else if self.consumer.spec.names.contains(&name) {
             return true;
-        } else if self.in_order() {
-            session.lacks = Some(name.to_owned());
+        } else if self.consumer.in_order() {
+            self.lacks = Some(name.to_owned());
             return false;
         } else {
-            self.server.work.handed_back.fetch_add(1, Ordering::Relaxed);
-            let is_counted = !self.is_unkeyed_successor(&session.consumer.name);
+            self.consumer.server.work.handed_back.fetch_add(1, Ordering::Relaxed);
+            let is_counted = !self.consumer.is_unkeyed_successor(&self.attached.name);
             nak_after(if is_counted { NAK_PAUSE.max(pause(delivery.deliveries)) } else { NAK_PAUSE })
         };
-        drop(post(self.server.link.client(), ack, None, answer)); // else it is delivered again after the ack wait
+        drop(post(self.consumer.server.link.client(), ack, None, answer)); // else it is delivered again after the ack wait
         false
     }
 
+    /// Reads the envelope of a message, and passes the message on as the consumer's `Settling` requires.
     fn dispatch(
-        &self,
+        &mut self,
         message: Message,
         &DeliveryInfo { sequence, stored, waiting, .. }: &DeliveryInfo,
         received: Instant,
-        session: &mut ConsumerSession,
-        cursor: &mut ConsumerCursor,
     ) {
-        cursor.last_seen = Some(cursor.last_seen.unwrap_or(0).max(sequence));
-        cursor.newest = cursor.newest.max(Some((sequence, stored)));
-        cursor.caught_up.handed_over(sequence, waiting);
-        if let Some(window) = &mut cursor.window {
+        let EventConsumer { server, names, config, consume, source, settling, .. } = self.consumer;
+        self.cursor.last_seen = Some(self.cursor.last_seen.unwrap_or(0).max(sequence));
+        self.cursor.newest = self.cursor.newest.max(Some((sequence, stored)));
+        self.cursor.caught_up.handed_over(sequence, waiting);
+        if let Some(window) = &mut self.cursor.window {
             window.delivered(waiting);
         }
-        let position = Position { epoch: session.consumer.epoch, sequence };
-        let replay = (self.source == StreamSource::Replays).then(|| {
-            let keep = Some(self.server.limits.dead_letter_age(&self.config))
-                .filter(|age| !age.is_zero())
-                .unwrap_or(KEEP_MAX);
+        let position = Position { epoch: self.attached.epoch, sequence };
+        let replay = (*source == StreamSource::Replays).then(|| {
+            let keep =
+                Some(server.limits.dead_letter_age(config)).filter(|age| !age.is_zero()).unwrap_or(KEEP_MAX);
             let (replay, position) = dead_letter_headers::read_replay(message.headers.as_ref(), keep);
-            (replay, position, ReplayDelivery::new(&self.server, &self.names, &message))
+            (replay, position, ReplayDelivery::new(server, names, &message))
         });
         match (self.incoming(message, (position, stored), received), replay) {
-            (Ok(incoming), None) if session.checkpoint_batch.is_some() => {
-                let handle = || self.consume.consume_before_checkpoint(incoming);
-                self.hand_over(received, sequence, None, session, cursor, handle)
-            }
-            (Ok(incoming), None) if self.room.is_none() => {
-                let handle = || self.consume.consume(incoming);
-                self.hand_over(received, sequence, None, session, cursor, handle)
-            }
-            (Ok(incoming), None) => {
-                session.backlog.push_back((incoming, sequence));
-                self.hand_over_what_has_room(session, cursor);
-            }
+            (Ok(incoming), None) => match settling {
+                Settling::Checkpoint(_) => {
+                    self.hand_over(received, sequence, None, || consume.consume_before_checkpoint(incoming))
+                }
+                Settling::Window(window) => {
+                    self.backlog.push_back((incoming, sequence));
+                    while !self.backlog.is_empty()
+                        && !self.cursor.flight.is_broken()
+                        && let Some(place) = window.try_enter()
+                    {
+                        self.hand_over_next(Some(place));
+                    }
+                }
+                Settling::Singly | Settling::Job | Settling::Never => {
+                    self.hand_over(received, sequence, None, || consume.consume(incoming))
+                }
+            },
             (Ok(incoming), Some((replay, position, delivery))) => {
                 let incoming = Incoming { position, ..incoming };
-                let handle = || delivery.hand_over(&self.consume, incoming, replay);
-                self.hand_over(received, sequence, None, session, cursor, handle)
+                self.hand_over(received, sequence, None, || delivery.hand_over(consume, incoming, replay))
             }
-            // the other consumers dead-letter it; a view reads it again at every start
-            (Err(_), _) if self.spec.subscription == Subscription::View => {
-                self.consume.passed_over(position.epoch, sequence..=sequence);
-                self.settle(sequence, None, cursor).done(Settled::Done)
+            // A view would dead-letter it at every start. The other consumers do so once.
+            (Err(_), _) if !settling.acks() => {
+                consume.passed_over(position.epoch, sequence..=sequence);
+                self.settle(sequence, None).done(Settled::Done)
             }
             (Err(mut letter), replay) => {
                 (letter.replays, letter.holds) =
                     replay.map_or((0, false), |(replay, ..)| (replay.number, replay.holds));
-                self.dead_letter(letter, sequence, cursor)
+                self.dead_letter(letter, sequence)
             }
         }
     }
@@ -195,7 +171,8 @@ impl EventConsumer {
         (position, stored): (Position, SystemTime),
         received: Instant,
     ) -> Result<Incoming, Box<DeadLetter>> {
-        let name: Arc<str> = self.names.stored_name(&message.subject).unwrap_or(&message.subject).into();
+        let name: Arc<str> =
+            self.consumer.names.stored_name(&message.subject).unwrap_or(&message.subject).into();
         let read = wire::read_stored(&message, position.sequence, stored);
         let incoming = |envelope, codec| Incoming {
             name,
@@ -213,8 +190,8 @@ impl EventConsumer {
                     convoke_core::codec::Codec::default(),
                 ),
                 handler: String::new(),
-                node: self.names.node.clone(),
-                subscription: self.spec.subscription.clone(),
+                node: self.consumer.names.node.clone(),
+                subscription: self.consumer.spec.subscription.clone(),
                 errors: vec![error],
                 attempts: 1,
                 replays: 0,
@@ -223,70 +200,49 @@ impl EventConsumer {
         }
     }
 
-    fn hand_over_what_has_room(&self, session: &mut ConsumerSession, cursor: &ConsumerCursor) {
-        while !session.backlog.is_empty()
-            && !cursor.flight.is_broken()
-            && let Some(room) = &self.room
-            && let Some(place) = room.try_enter()
-        {
-            self.hand_over_next(Some(place), session, cursor);
-        }
-    }
-
     /// Hands the oldest event of the backlog to its handlers.
-    pub(super) fn hand_over_next(
-        &self,
-        place: Option<InFlightPlace>,
-        session: &mut ConsumerSession,
-        cursor: &ConsumerCursor,
-    ) {
-        if cursor.flight.is_broken() {
-            return; // nothing more before what was not handled
+    pub(super) fn hand_over_next(&mut self, place: Option<InFlightPlace>) {
+        if self.cursor.flight.is_broken() {
+            return; // later events must wait for the one that was not handled
         }
-        if let Some((incoming, sequence)) = session.backlog.pop_front() {
-            let (received, handle) = (incoming.received, || self.consume.consume(incoming));
-            session.inline.waited(); // it waited for a place, and not for the poll of another one
-            self.hand_over(received, sequence, place, session, cursor, handle);
-            session.inline.waited();
+        if let Some((incoming, sequence)) = self.backlog.pop_front() {
+            let (received, consume) = (incoming.received, &self.consumer.consume);
+            self.inline.waited(); // it waited for a place, and not for the poll of another one
+            self.hand_over(received, sequence, place, || consume.consume(incoming));
+            self.inline.waited();
         }
     }
 
-    fn settle(
-        &self,
-        sequence: u64,
-        place: Option<InFlightPlace>,
-        cursor: &ConsumerCursor,
-    ) -> EventSettlement {
+    fn settle(&self, sequence: u64, place: Option<InFlightPlace>) -> EventSettlement {
         EventSettlement {
-            link: Arc::clone(&self.server.link),
-            work: Arc::clone(&self.server.work),
-            flight: Arc::clone(&cursor.flight),
-            acks: self.acks(),
+            link: Arc::clone(&self.consumer.server.link),
+            work: Arc::clone(&self.consumer.server.work),
+            flight: Arc::clone(&self.cursor.flight),
+            acks: self.consumer.settling.acks(),
             sequence,
-            in_order: self.in_order(),
+            in_order: self.consumer.in_order(),
             _place: place,
         }
     }
 
+    /// Starts the handlers of a message, and settles it when they end. They get a task only if the first poll is pending.
     fn hand_over(
-        &self,
+        &mut self,
         received: Instant,
         sequence: u64,
         place: Option<InFlightPlace>,
-        session: &mut ConsumerSession,
-        cursor: &ConsumerCursor,
         handle: impl FnOnce() -> BoxFuture<'static, Settled>,
     ) {
-        let settle = self.settle(sequence, place, cursor);
-        match session.inline.first(received, handle) {
-            FirstPoll::Ready(Settled::Done) if let Some(batch) = &session.checkpoint_batch => {
+        let (settle, consumer) = (self.settle(sequence, place), self.consumer);
+        match self.inline.first(received, handle) {
+            FirstPoll::Ready(Settled::Done) if let Some(batch) = consumer.settling.checkpoint() => {
                 batch.add(settle)
             }
             FirstPoll::Ready(settled) => settle.done(settled),
             FirstPoll::Panicked(text) => settle.failed(&text),
             FirstPoll::Pending(future) => {
-                let (running, work) = (self.server.work.begin(), Arc::clone(&self.server.work));
-                let checkpoint_batch = session.checkpoint_batch.clone();
+                let (running, work) = (consumer.server.work.begin(), Arc::clone(&consumer.server.work));
+                let checkpoint_batch = consumer.settling.checkpoint().cloned();
                 tokio::spawn(async move {
                     let _running = running;
                     tokio::select! {
@@ -303,22 +259,20 @@ impl EventConsumer {
     }
 
     /// Stores an unreadable event as a dead letter. When that fails, the event is delivered again.
-    fn dead_letter(&self, letter: Box<DeadLetter>, sequence: u64, cursor: &ConsumerCursor) {
-        let settle = self.settle(sequence, None, cursor);
-        let (running, publisher) = (self.server.work.begin(), Arc::clone(&self.server.publisher));
-        let subject = self.names.dead(&letter.message.name);
+    fn dead_letter(&self, letter: Box<DeadLetter>, sequence: u64) {
+        let settle = self.settle(sequence, None);
+        let EventConsumer { server, names, consume, settling, .. } = self.consumer;
+        let (running, publisher) = (server.work.begin(), Arc::clone(&server.publisher));
+        let (subject, is_job) = (names.dead(&letter.message.name), matches!(settling, Settling::Job));
         let checkpoint =
-            letter.message.position.filter(|_| self.resumes()).map(|at| (Arc::clone(&self.consume), at));
+            settling.checkpoint().and(letter.message.position).map(|at| (Arc::clone(consume), at));
         tracing::error!(sequence, error = letter.errors[0], "failed to decode an event; dead-lettering it");
         tokio::spawn(async move {
             let _running = running;
             match publisher.dead_letter(&subject, &letter, Instant::now() + DEAD_LETTER_MAX).await {
                 Ok(_) => settle.done(skip(checkpoint).await),
                 // An event stays in its stream. An enqueued command would be lost, so it is delivered again.
-                Err(error)
-                    if error.kind() == TransportErrorKind::NoRoom
-                        && letter.subscription != Subscription::Jobs =>
-                {
+                Err(error) if error.kind() == TransportErrorKind::NoRoom && !is_job => {
                     tracing::error!(sequence, %error, "failed to dead-letter an unreadable event; skipping it");
                     settle.done(skip(checkpoint).await);
                 }
@@ -328,6 +282,24 @@ impl EventConsumer {
             }
         });
     }
+}
+
+/// Nacks a message of a newer release, so that a node of that release can take it. Once half of its deliveries are used up,
+/// this node keeps it until it stops, or the server would give it up.
+fn leave_to_newer_node(
+    consumer: &EventConsumer,
+    newer: NewerFormat,
+    deliveries: i64,
+) -> BoxFuture<'static, Settled> {
+    let (consumer, keeps) = (consumer.clone(), deliveries >= i64::from(consumer.config.deliveries_max / 2));
+    Box::pin(async move {
+        loop {
+            consumer.server.health.newer_records.report(&newer);
+            if timeout(NEWER_PAUSE, consumer.told_to_end()).await.is_ok() || !keeps {
+                return Settled::HandBack;
+            }
+        }
+    })
 }
 
 /// Moves a node's checkpoint past an event that its handlers never saw.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_nats::Message;
 use convoke_core::{
     BoxFuture,
-    backend::transport::{StreamGap, StreamNotice, Subscription},
+    backend::transport::{StreamGap, StreamNotice},
 };
 use futures_util::{
     FutureExt,
@@ -14,7 +14,7 @@ use futures_util::{
 use tokio::time::Instant;
 
 use super::{ConsumerSession, SessionEnd};
-use crate::consumer::{ConsumerCursor, EventConsumer, delivery::DeliveryInfo};
+use crate::consumer::delivery::DeliveryInfo;
 
 /// The longest interval at which an idle consumer records how far it has looked.
 const NOTE_EVERY_MAX: Duration = Duration::from_secs(60);
@@ -30,51 +30,44 @@ pub(super) struct StreamLookup {
     waiting: Option<u64>,
 }
 
-impl EventConsumer {
+impl ConsumerSession<'_> {
     /// Notes a delivery. Returns an end if an earlier one is missing.
-    pub(super) fn note_delivery(
-        &self,
-        delivery: &DeliveryInfo,
-        session: &mut ConsumerSession,
-    ) -> Option<SessionEnd> {
-        let is_asking = session.pull.outstanding() > 0;
-        match session.consumer.position.as_mut()?.delivered(delivery, is_asking) {
+    pub(super) fn note_delivery(&mut self, delivery: &DeliveryInfo) -> Option<SessionEnd> {
+        let is_asking = self.pull.outstanding() > 0;
+        match self.attached.position.as_mut()?.delivered(delivery, is_asking) {
             Err(_) => return Some(SessionEnd::Lost("a delivery did not arrive".into())),
-            Ok(Some(skipped)) if session.checkpoint_batch.is_some() => {
-                self.consume.passed_over(session.consumer.epoch, skipped)
+            Ok(Some(skipped)) if self.consumer.settling.checkpoint().is_some() => {
+                self.consumer.consume.passed_over(self.attached.epoch, skipped)
             }
             Ok(_) => {}
         }
-        if delivery.sequence < std::mem::take(&mut session.consumer.acknowledged) {
-            self.consume.notice(StreamNotice::Gap(StreamGap::CheckpointBehind { from: delivery.sequence }));
+        if delivery.sequence < std::mem::take(&mut self.attached.acknowledged) {
+            let gap = StreamGap::CheckpointBehind { from: delivery.sequence };
+            self.consumer.consume.notice(StreamNotice::Gap(gap));
         }
         None
     }
 
     /// Notes how far the server has looked for events, which only its heartbeats tell.
-    pub(super) fn note_heartbeat(
-        &self,
-        heartbeat: &Message,
-        session: &mut ConsumerSession,
-        cursor: &mut ConsumerCursor,
-    ) {
+    pub(super) fn note_heartbeat(&mut self, heartbeat: &Message) {
         let header = |name: &str| heartbeat.headers.as_ref()?.get(name)?.as_str().parse::<u64>().ok();
         let (Some(position), Some(number), Some(sequence)) =
-            (&mut session.consumer.position, header("Nats-Last-Consumer"), header("Nats-Last-Stream"))
+            (&mut self.attached.position, header("Nats-Last-Consumer"), header("Nats-Last-Stream"))
         else {
             return;
         };
         // With events in flight, the server's own position says what is still to be settled.
-        if !position.idle(number, sequence) || position.may_miss_events() || cursor.flight.len() > 0 {
+        if !position.idle(number, sequence) || position.may_miss_events() || self.cursor.flight.len() > 0 {
             return;
         }
-        let (noted, noted_at) = session.noted;
-        if self.spec.subscription == Subscription::View {
-            cursor.read_until = Some(sequence);
-        } else if sequence > noted && noted_at.elapsed() >= NOTE_EVERY_MAX.min(self.config.events.max_age / 8)
+        let (noted, noted_at) = self.noted;
+        if !self.consumer.settling.acks() {
+            self.cursor.read_until = Some(sequence); // the server keeps no position for a view
+        } else if sequence > noted
+            && noted_at.elapsed() >= NOTE_EVERY_MAX.min(self.consumer.config.events.max_age / 8)
         {
-            session.noted = (sequence, Instant::now());
-            let (consumer, name) = (self.clone(), session.consumer.name.clone());
+            self.noted = (sequence, Instant::now());
+            let (consumer, name) = (self.consumer.clone(), self.attached.name.clone());
             tokio::spawn(async move {
                 if let Err(error) = consumer.note_read_until(&name, sequence).await {
                     tracing::debug!(consumer = name, %error, "failed to record the consumer's position");
@@ -84,13 +77,13 @@ impl EventConsumer {
     }
 
     /// Asks the server about the stream, if the answer is needed and no question is open.
-    pub(super) fn look_up(&self, session: &mut ConsumerSession, cursor: &ConsumerCursor) {
-        let Some(position) = &session.consumer.position else { return };
-        let needs_aim = cursor.caught_up.needs_aim();
-        if !session.lookup.is_terminated() || !(needs_aim || position.may_miss_events()) {
+    pub(super) fn look_up(&mut self) {
+        let Some(position) = &self.attached.position else { return };
+        let needs_aim = self.cursor.caught_up.needs_aim();
+        if !self.lookup.is_terminated() || !(needs_aim || position.may_miss_events()) {
             return;
         }
-        let (consumer, name) = (self.clone(), session.consumer.name.clone());
+        let (consumer, name) = (self.consumer.clone(), self.attached.name.clone());
         let lookup: BoxFuture<'static, _> = Box::pin(async move {
             let stream = consumer.events().info().await.ok()?;
             let mut waiting = None;
@@ -100,34 +93,30 @@ impl EventConsumer {
             }
             Some(StreamLookup { first_kept: stream.first_kept(), last: stream.state.last_seq, waiting })
         });
-        session.lookup = lookup.fuse();
+        self.lookup = lookup.fuse();
     }
 
-    pub(super) fn looked_up(
-        &self,
-        found: &StreamLookup,
-        session: &mut ConsumerSession,
-        cursor: &mut ConsumerCursor,
-    ) {
+    pub(super) fn looked_up(&mut self, found: &StreamLookup) {
         if let Some(gap) =
-            session.consumer.position.as_mut().and_then(|position| position.compare(found.first_kept))
+            self.attached.position.as_mut().and_then(|position| position.compare(found.first_kept))
         {
-            self.consume.notice(StreamNotice::Gap(gap));
+            self.consumer.consume.notice(StreamNotice::Gap(gap));
         }
         if let Some(waiting) = found.waiting {
-            cursor.caught_up.aim(waiting, found.last);
+            self.cursor.caught_up.aim(waiting, found.last);
         }
     }
 
     /// Tells the consumer when it has caught up, or starts a view's next round.
-    pub(super) fn tell_caught_up(&self, session: &mut ConsumerSession, cursor: &mut ConsumerCursor) {
-        if cursor.caught_up.needs_aim() {
+    pub(super) fn tell_caught_up(&mut self) {
+        if self.cursor.caught_up.needs_aim() {
             return;
         }
-        if cursor.caught_up.tell(cursor.flight.oldest(), self.spec.subscription == Subscription::View) {
-            self.consume.caught_up();
-        } else if cursor.caught_up.needs_aim() {
-            self.look_up(session, cursor);
+        let is_view = !self.consumer.settling.acks();
+        if self.cursor.caught_up.tell(self.cursor.flight.oldest(), is_view) {
+            self.consumer.consume.caught_up();
+        } else if self.cursor.caught_up.needs_aim() {
+            self.look_up();
         }
     }
 }
