@@ -46,14 +46,24 @@ const FORGOTTEN: &str = "its record was removed while this node ran it, and a re
 /// The pauses between reads of the position while a query waits for another node's writes.
 const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
 
+/// A projection's handlers by the wire name of their event.
+type Handlers = HashMap<&'static str, Vec<Arc<HandlerEndpoint>>>;
+
+/// Where a projection's events go.
+enum Sink {
+    /// The app's tables. The projection stops at an obstacle, and must apply each event only once.
+    Handlers(Handlers),
+    /// The history of one event type. The projection reports an obstacle and continues, and may repeat events.
+    History(Arc<HistoryWriter>),
+}
+
 /// One projection, as every node of its service knows it.
 pub(crate) struct Projection {
     key: ProjectionKey,
     store: Arc<dyn ProjectionStore>,
     /// The wire names of its events, sorted.
     names: Vec<&'static str>,
-    /// Empty for a projection that writes the history.
-    handlers: HashMap<&'static str, Vec<Arc<HandlerEndpoint>>>,
+    sink: Sink,
     /// True if a query of this node reads it.
     is_read: bool,
     /// True if the node has no broker, so that the history is the only log.
@@ -77,10 +87,6 @@ impl Projection {
         &self.key.name
     }
 
-    fn is_keeper(&self) -> bool {
-        self.handlers.is_empty()
-    }
-
     pub(crate) fn has_caught_up(&self) -> bool {
         self.has_caught_up.load(Ordering::Acquire)
     }
@@ -96,31 +102,27 @@ impl Projection {
             return Ok(None);
         };
         let record = ProjectionRecord::decode(&stored)?;
-        if record.events != self.names {
+        let failure = if record.events != self.names {
             let (name, before, now) = (self.name(), record.events.join(", "), self.names.join(", "));
-            let failure = self.failure.get_or_init(|| {
-                format!(
-                    "the projection `{name}` was built from [{before}], and now handles [{now}]: give it a new name, so that \
-                     it is rebuilt"
-                )
-            });
-            return Err(StoreError::refused(failure.clone()));
-        }
-        if self.is_local && record.position.epoch != LOCAL_EPOCH {
-            return Err(StoreError::refused(
-                self.failure.get_or_init(|| follows_a_stream(self.name())).clone(),
-            ));
-        }
-        self.announce(&record);
-        Ok(Some((record, stored.version)))
+            format!(
+                "the projection `{name}` was built from [{before}], and now handles [{now}]: give it a new name, so that it is \
+                 rebuilt"
+            )
+        } else if self.is_local && record.position.epoch != LOCAL_EPOCH {
+            follows_a_stream(self.name())
+        } else {
+            self.announce(&record);
+            return Ok(Some((record, stored.version)));
+        };
+        Err(StoreError::refused(self.failure.get_or_init(|| failure).clone()))
     }
 
-    /// Given that there is no record, returns `true` if this node must not create one. The history ignores repeated events.
+    /// Given that there is no record, returns `true` if this node has seen one, and a new one would apply events twice.
     fn was_forgotten(&self) -> bool {
-        !self.is_keeper() && !self.known.borrow().events.is_empty()
+        matches!(self.sink, Sink::Handlers(_)) && !self.known.borrow().events.is_empty()
     }
 
-    /// Stops a forgotten projection on this node. It is no `failure`, because the restart of the node would rebuild it.
+    /// Stops a forgotten projection on this node. A `failure` would restart the node, which would then rebuild it.
     fn note_missing_record(&self) {
         let obstacle =
             Some(Obstacle { problem: FORGOTTEN.to_owned(), skip_to: Place::default(), is_gap: true });
@@ -179,7 +181,7 @@ impl Projection {
         if let Some(failure) = self.failure.get() {
             return vec![Dependency { failed: true, ..problem(true, failure.clone()) }];
         }
-        let ProjectionStatus { position, end, has_caught_up, error, incomplete, .. } = self.status();
+        let ProjectionStatus { position, end, has_caught_up, error, .. } = self.status();
         let mut found = Vec::new();
         if self.is_read && !has_caught_up {
             found.push(problem(true, format!("it is being built, and is at event {position} of {end}")));
@@ -194,8 +196,8 @@ impl Projection {
         }
         found.extend(error.map(|error| problem(false, format!("it has stopped: {error}"))));
         found.extend(self.outage.lock().clone().map(|outage| problem(false, outage)));
-        // An incomplete history harms no query until a projection is built from it.
-        found.extend(incomplete.filter(|_| !self.is_keeper()).map(|reason| {
+        // Unlike the status, the record omits an incomplete history, which harms no query until a projection is built from it.
+        found.extend(self.known.borrow().incomplete.as_ref().map(|reason| {
             problem(false, format!("{reason}; if its tables are right, run `convoke projection accept`"))
         }));
         found

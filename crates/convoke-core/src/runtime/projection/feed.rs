@@ -1,22 +1,26 @@
 //! Finds a projection's next events: in the history for what the stream has dropped, and then in the stream.
+//!
+//! This file makes the calls, whose order guards against races. [`verdict`] decides what their results mean.
 mod kept;
+mod verdict;
 
-use std::{
-    sync::Arc,
-    time::{Duration, SystemTime},
+use std::{pin::pin, sync::Arc, time::Duration};
+
+use tokio::{
+    sync::Mutex,
+    time::{Instant, timeout},
 };
-
-use tokio::{sync::Mutex, time::Instant};
 use uuid::Uuid;
 
-use super::{Projection, writer::Halt};
+use super::{Projection, Sink, writer::Halt};
 use crate::{
     backend::{
-        projection::{Obstacle, Place, ProjectionRecord},
-        transport::{EventRange, EventReader, Incoming, ReadEvent},
+        projection::{LOCAL_EPOCH, Place, ProjectionRecord},
+        transport::{CatchUpRounds, EventRange, EventReader, Incoming, ReadEvent},
     },
     runtime::node::NodeInner,
 };
+use verdict::{StreamLook, Verdict};
 
 /// The most events in one batch.
 const BATCH_MAX: usize = 256;
@@ -26,8 +30,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A stream with a short retention gets at least this many looks within it.
 const LOOKS_PER_RETENTION: u32 = 8;
-/// A projection has caught up once it applies within this time everything that it found waiting.
-const SHORT_ROUND: Duration = Duration::from_millis(500);
 
 /// An event for a projection.
 pub(super) struct FedEvent {
@@ -40,10 +42,6 @@ pub(super) struct FedEvent {
 }
 
 impl FedEvent {
-    pub(super) fn stored(&self) -> Option<SystemTime> {
-        self.event.as_ref().ok()?.stored
-    }
-
     pub(super) fn shown(&self) -> String {
         match &self.event {
             Ok(event) => format!("event {} (`{}` {})", self.place, event.name, event.envelope.id()),
@@ -52,19 +50,29 @@ impl FedEvent {
     }
 }
 
-/// The source of one writer's events.
+/// Where the next events come from.
+enum Source {
+    /// The history of a node without a broker. The in-process bus appends to it.
+    Local,
+    /// The history, for as long as the position is before the stream. A feed returns here if the stream may have lost events.
+    History,
+    /// The broker's stream. The mutex is never locked. It makes the feed `Sync`.
+    Stream(Mutex<Box<dyn EventReader>>),
+}
+
+/// Supplies one writer with events.
 pub(super) struct Feed<'a> {
     projection: &'a Projection,
     node: &'a NodeInner,
-    /// The mutex is never locked. It makes the feed `Sync`.
-    reader: Option<Mutex<Box<dyn EventReader>>>,
+    source: Source,
     /// The event that the reader must return first, or else the stream was restored.
     expected: Option<(u64, Uuid)>,
-    /// The newest event of the projection's names at the last look.
-    target: u64,
-    /// When the feed last looked at the end of the stream, and when it set the target.
-    looked: Instant,
+    rounds: CatchUpRounds,
     round_began: Instant,
+    /// The newest event of the projection's names when the round began.
+    target: u64,
+    /// When the feed last looked at the end of the stream.
+    looked: Instant,
     /// True if the last call was a look.
     has_looked: bool,
     /// The number of events that it has read from the stream.
@@ -75,15 +83,15 @@ pub(super) struct Feed<'a> {
 
 impl<'a> Feed<'a> {
     pub(super) fn new(projection: &'a Projection, node: &'a NodeInner) -> Self {
-        let now = Instant::now();
         Self {
             projection,
             node,
-            reader: None,
+            source: if projection.is_local { Source::Local } else { Source::History },
             expected: None,
+            rounds: CatchUpRounds::for_projection(),
+            round_began: Instant::now(),
             target: 0,
-            looked: now,
-            round_began: now,
+            looked: Instant::now(),
             has_looked: false,
             read: 0,
             has_more: false,
@@ -92,8 +100,11 @@ impl<'a> Feed<'a> {
 
     /// Returns `true` if it has just found that no event waits behind this position.
     pub(super) fn is_idle(&self, place: Place) -> bool {
-        self.projection.is_local
-            || (self.reader.is_some() && self.has_looked && place.sequence >= self.target)
+        match self.source {
+            Source::Local => true,
+            Source::History => false,
+            Source::Stream(_) => self.has_looked && place.sequence >= self.target,
+        }
     }
 
     /// Returns `true` if events are known to wait behind this one.
@@ -105,25 +116,20 @@ impl<'a> Feed<'a> {
     ///
     /// It may change the record, and may return no events. The caller stores those changes in either case.
     pub(super) async fn next(&mut self, record: &mut ProjectionRecord) -> Result<Vec<FedEvent>, Halt> {
-        if self.projection.is_local {
-            return self.next_appended(record).await;
-        }
-        let interval = self
-            .node
-            .transport
-            .event_retention()
-            .map_or(LOOK_EVERY, |kept| LOOK_EVERY.min(kept / LOOKS_PER_RETENTION));
-        if self.reader.is_none() {
-            return self.open(record).await;
-        }
         let ends_round = !record.has_caught_up && record.position.sequence >= self.target;
+        let reader = match &mut self.source {
+            Source::Local => return self.next_appended(record, ends_round).await,
+            Source::History => return self.open(record).await,
+            Source::Stream(reader) => reader.get_mut(),
+        };
+        let retention = self.node.transport.event_retention();
+        let interval = retention.map_or(LOOK_EVERY, |kept| LOOK_EVERY.min(kept / LOOKS_PER_RETENTION));
         // Reads and looks alternate, however long a look and its write take.
         if !std::mem::take(&mut self.has_looked) && (ends_round || self.looked.elapsed() >= interval) {
             self.has_looked = true;
             return self.look(record).await.map(|()| Vec::new());
         }
-        let Some(reader) = &mut self.reader else { return Ok(Vec::new()) };
-        let read = reader.get_mut().next(BATCH_MAX, Instant::now() + interval).await?;
+        let read = reader.next(BATCH_MAX, Instant::now() + interval).await?;
         self.accept(read, record).await
     }
 
@@ -135,34 +141,28 @@ impl<'a> Feed<'a> {
         Ok(self.node.transport.last_event(&self.projection.names, Instant::now() + CALL_TIMEOUT).await?)
     }
 
-    /// Returns events from the history while the position lies before the stream, and then opens a reader.
+    /// Returns events from the history while the position is before the stream, and then opens a reader.
     async fn open(&mut self, record: &mut ProjectionRecord) -> Result<Vec<FedEvent>, Halt> {
         let range = self.range().await?;
+        let start = verdict::start_of(range);
         record.end = range.last;
-        if record.position < start_of(range) {
-            let events = self.before_stream(record, start_of(range)).await?;
-            if !events.is_empty()
-                || record.position < start_of(range)
-                || record.position.sequence > range.last
-            {
+        if record.position < start {
+            let events = kept::before_stream(self.projection, self.node, record, start).await?;
+            self.has_more = true;
+            if !events.is_empty() || record.position < start || record.position.sequence > range.last {
                 return Ok(events);
             }
         }
-        if record.position.epoch != range.epoch {
-            return Err(replaced(start_of(range)));
-        }
-        if record.position.sequence > range.last {
-            return Err(rewound(record, range.last));
-        }
-        // What counts as complete must miss nothing from here on.
-        if record.incomplete.is_none() && !self.projection.is_keeper() {
+        verdict::check_position(record, range)?;
+        // Tables that are not marked as incomplete must miss nothing from here on.
+        if let (Sink::Handlers(_), None) = (&self.projection.sink, &record.incomplete) {
             record.complete_since.get_or_insert(record.position);
         }
         self.expected = record.last_read.filter(|(sequence, _)| *sequence >= range.first);
         let first = self.expected.map_or(record.position.sequence + 1, |(sequence, _)| sequence);
         let reader =
             self.node.transport.read_events(&self.projection.names, first, Instant::now() + CALL_TIMEOUT);
-        self.reader = Some(Mutex::new(reader.await?));
+        self.source = Source::Stream(Mutex::new(reader.await?));
         (self.round_began, self.has_more) = (Instant::now(), false);
         (self.looked, self.target) = (self.round_began, self.last_event().await?);
         Ok(Vec::new())
@@ -171,35 +171,39 @@ impl<'a> Feed<'a> {
     /// Looks at the end of the stream, and moves there if no event of the projection's names is waiting.
     async fn look(&mut self, record: &mut ProjectionRecord) -> Result<(), Halt> {
         let (range, position) = (self.range().await?, record.position.sequence);
-        // The event that proves the stream to be the same has not come back, and never will.
+        // The reader would wait forever for an expected event that the stream no longer has.
         if let Some((sequence, _)) = self.expected.filter(|(sequence, _)| *sequence >= range.first)
             && self.last_event().await? < sequence
-            && self.range().await?.first <= sequence
         {
-            return Err(rewound(record, sequence - 1));
+            verdict::check_expired(record, self.range().await?, sequence)?;
         }
         let newest = if range.last > position { self.last_event().await? } else { 0 };
         self.looked = Instant::now();
-        // An event that expired just before `last_event` shows only in a later range.
         let later = if range.last > position && newest <= position { self.range().await? } else { range };
-        if !continues(record, range) || (newest <= position && !is_complete(record, later, position)) {
-            self.reader = None;
-            return Ok(());
-        }
-        record.end = range.last;
-        if newest <= position {
-            (record.position.sequence, record.behind_since, record.obstacle) = (range.last, None, None);
-        }
-        if newest <= position || position >= self.target {
-            if newest <= position || self.round_began.elapsed() <= SHORT_ROUND {
-                if !std::mem::replace(&mut record.has_caught_up, true) {
-                    self.note_gaps(record).await?;
+        match verdict::judge(record, &StreamLook { range, newest, later }) {
+            Verdict::Reopen => self.source = Source::History,
+            Verdict::Read if position < self.target => record.end = range.last,
+            Verdict::Read => {
+                record.end = range.last;
+                if self.rounds.is_last(self.round_began.elapsed()) {
+                    self.note_caught_up(record).await?;
                 }
-                record.complete_since.get_or_insert(record.position);
+                (self.target, self.round_began) = (newest, self.looked);
             }
-            (self.target, self.round_began) = (newest, self.looked);
+            Verdict::IdleAt(end) => {
+                (record.position.sequence, record.end) = (end, end);
+                (record.behind_since, record.obstacle) = (None, None);
+                self.note_caught_up(record).await?;
+                (self.target, self.round_began) = (newest, self.looked);
+            }
         }
         Ok(())
+    }
+
+    async fn note_caught_up(&self, record: &mut ProjectionRecord) -> Result<(), Halt> {
+        record.complete_since.get_or_insert(record.position);
+        let had_caught_up = std::mem::replace(&mut record.has_caught_up, true);
+        if had_caught_up { Ok(()) } else { kept::note_gaps(self.projection, record).await }
     }
 
     /// Checks that the events follow the position without a loss.
@@ -215,19 +219,15 @@ impl<'a> Feed<'a> {
             && let Some((sequence, id)) = self.expected.take()
             && !(first.place.sequence == sequence
                 && first.event.as_ref().is_ok_and(|event| event.envelope.id() == id))
-            && self.range().await?.first <= sequence
         {
-            return Err(rewound(record, sequence - 1));
+            verdict::check_expired(record, self.range().await?, sequence)?;
         }
         events.retain(|event| event.place > record.position);
-        // A reader does not notice that the stream drops events ahead of it. They can only be missing where numbers jump.
-        let mut numbers = (record.position.sequence..).zip(&events);
-        let jump =
-            numbers.find(|(before, event)| event.place.sequence != before + 1).map(|(before, _)| before);
-        if let Some(before) = jump.filter(|_| record.complete_since.is_some())
-            && !is_complete(record, self.range().await?, before)
+        // A reader does not notice that the stream drops events ahead of it.
+        if let Some(before) = verdict::first_jump(record, events.iter().map(|event| event.place.sequence))
+            && !verdict::is_complete(record, self.range().await?, before)
         {
-            self.reader = None;
+            self.source = Source::History;
             events.retain(|event| event.place.sequence <= before);
         }
         // A stream that is full drops its oldest events all the time, so a projection that starts late gets a head start.
@@ -237,20 +237,39 @@ impl<'a> Feed<'a> {
         self.read = self.read.saturating_add(events.len());
         Ok(events)
     }
-}
 
-fn continues(record: &ProjectionRecord, range: EventRange) -> bool {
-    range.epoch == record.position.epoch && range.last >= record.position.sequence
-}
-
-/// Returns `true` if the stream has dropped nothing behind `sequence`. A new projection starts from what there is.
-fn is_complete(record: &ProjectionRecord, range: EventRange, sequence: u64) -> bool {
-    continues(record, range) && (record.complete_since.is_none() || range.first <= sequence + 1)
-}
-
-/// The position just before the stream's oldest event.
-fn start_of(range: EventRange) -> Place {
-    Place { epoch: range.epoch, sequence: range.first - 1 }
+    /// Returns the next events of a node without a broker, whose bus appends them to the history.
+    async fn next_appended(
+        &mut self,
+        record: &mut ProjectionRecord,
+        ends_round: bool,
+    ) -> Result<Vec<FedEvent>, Halt> {
+        let Projection { store, key, names, .. } = self.projection;
+        let bus = self.node.transport.in_process().expect("a local projection has the in-process bus");
+        if ends_round || (self.has_more && self.looked.elapsed() >= LOOK_EVERY) {
+            (record.end, self.looked) = (store.last_appended(&key.scope, names).await?, Instant::now());
+        }
+        if ends_round {
+            record.has_caught_up = self.target > 0 && self.rounds.is_last(self.round_began.elapsed());
+            (self.target, self.round_began) = (record.end, self.looked);
+        }
+        let mut appended = pin!(bus.history_written());
+        appended.as_mut().enable(); // before the read, so that no event is missed
+        let end = Place { epoch: LOCAL_EPOCH, sequence: u64::MAX };
+        let events = kept::page(self.projection, self.node, record.position, end).await?;
+        self.has_more = events.len() >= BATCH_MAX;
+        if events.is_empty() {
+            let is_news = !record.has_caught_up
+                || record.behind_since.is_some()
+                || record.obstacle.is_some()
+                || ends_round;
+            (record.has_caught_up, record.behind_since, record.obstacle) = (true, None, None);
+            if !is_news {
+                let _ = timeout(LOOK_EVERY, appended).await; // another process may share the database
+            }
+        }
+        Ok(events)
+    }
 }
 
 fn fed(read: ReadEvent, epoch: u64) -> Result<FedEvent, Halt> {
@@ -262,30 +281,4 @@ fn fed(read: ReadEvent, epoch: u64) -> Result<FedEvent, Halt> {
         ReadEvent::Unreadable { sequence, problem } => (Place { epoch, sequence }, Err(problem)),
     };
     Ok(FedEvent { place, event, is_from_stream: true, may_repeat: true })
-}
-
-fn gap(problem: String, skip_to: Place) -> Halt {
-    Halt::Obstacle(Obstacle { problem, skip_to, is_gap: true })
-}
-
-fn replaced(skip_to: Place) -> Halt {
-    gap(
-        "its position belongs to another event stream, so events may be missing or repeated".to_owned(),
-        skip_to,
-    )
-}
-
-/// `last` is the newest sequence number that may still mean the same event.
-fn rewound(record: &ProjectionRecord, last: u64) -> Halt {
-    match &record.obstacle {
-        // The stream grows while the projection waits, and a skip must not pass those events.
-        Some(first) if first.is_gap && first.skip_to < record.position => Halt::Obstacle(first.clone()),
-        _ => gap(
-            format!(
-                "the stream has lost events up to {}, because it was restored or lost power",
-                record.position
-            ),
-            Place { sequence: last, ..record.position },
-        ),
-    }
 }

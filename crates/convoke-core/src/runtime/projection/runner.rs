@@ -3,13 +3,13 @@
 //! The lease only saves work. Safety comes from the record's version, which every batch checks.
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use tokio::time::{Instant, sleep, timeout};
-use tracing::{debug, error, warn};
+use tokio::time::{sleep, timeout};
+use tracing::{debug, warn};
 use uuid::Uuid;
 
 use super::{
-    Projection,
-    writer::{HEARTBEAT, Halt, Writer},
+    Projection, Sink,
+    writer::{HEARTBEAT, Writer},
 };
 use crate::{
     backend::store::Claim,
@@ -31,7 +31,7 @@ const HAND_OVER_PAUSE: Duration = Duration::from_secs(1);
 
 impl Projection {
     pub(super) async fn run(self: Arc<Self>, node: Arc<NodeInner>) {
-        if self.is_keeper() {
+        if let Sink::History(_) = self.sink {
             StreamGaps::register_keeper(&node.identity.node, self.name());
         }
         let key = Arc::new(node.limit_key("projection", self.name()));
@@ -98,44 +98,25 @@ impl Projection {
     /// because this node may be able to renew its lease and yet be cut off from the broker.
     async fn write(&self, node: &NodeInner, writer: &mut Writer<'_>) -> Option<Duration> {
         while self.failure.get().is_none() {
-            let halt = match writer.session().await {
-                Halt::Obstacle(obstacle) => match writer.stop_at(&obstacle).await {
-                    Ok(()) if self.is_keeper() => continue,
-                    Ok(()) => Halt::Obstacle(obstacle),
-                    Err(halt) => halt,
-                },
-                halt => halt,
-            };
-            writer.failures = writer.failures.saturating_add(u32::from(!matches!(halt, Halt::Waiting(_))));
-            let (projection, attempts) = (self.name(), writer.failures);
-            match halt {
-                Halt::Waiting(backoff) => {
+            let error = match writer.session().await {
+                Ok(backoff) => {
                     *self.outage.lock() = None;
                     return Some(backoff);
                 }
-                Halt::Obstacle(obstacle) => {
-                    error!(
-                        projection,
-                        attempts,
-                        error = obstacle.problem,
-                        "a projection has stopped; retrying"
-                    );
-                    let backoff = node.backoff(node.config.backoff, attempts);
-                    writer.retry_at = Instant::now() + backoff;
-                    return Some(backoff);
-                }
-                // An operator or a previous writer has changed the record, or a connection was replaced.
-                Halt::Outage(error) if attempts == 1 && writer.progressed.elapsed() < INTERRUPTION_MAX => {
-                    debug!(projection, error, "a projection was interrupted; continuing from its record");
-                }
-                Halt::Outage(error) => {
-                    if let Some(failures) = node.outage_lines.projections.count() {
-                        warn!(projection, failures, error, "failed to continue a projection; retrying");
-                    }
-                    *self.outage.lock() = Some(format!("it cannot continue: {error}"));
-                    return None;
-                }
+                Err(error) => error.to_string(),
+            };
+            let projection = self.name();
+            writer.failures = writer.failures.saturating_add(1);
+            // An operator or a previous writer has changed the record, or a connection was replaced.
+            if writer.failures == 1 && writer.progressed.elapsed() < INTERRUPTION_MAX {
+                debug!(projection, error, "a projection was interrupted; continuing from its record");
+                continue;
             }
+            if let Some(failures) = node.outage_lines.projections.count() {
+                warn!(projection, failures, error, "failed to continue a projection; retrying");
+            }
+            *self.outage.lock() = Some(format!("it cannot continue: {error}"));
+            break;
         }
         None
     }

@@ -1,6 +1,6 @@
 //! All projections of a node.
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::BTreeMap,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -12,7 +12,7 @@ use tokio::{
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-use super::{HistoryWriter, KeptType, Projection, follows_a_stream};
+use super::{Handlers, HistoryWriter, KeptType, Projection, Sink, follows_a_stream};
 use crate::{
     backend::projection::{KEEPER, ProjectionAdmin, ProjectionKey},
     base::sync::Mutex,
@@ -35,7 +35,7 @@ const SETTLE_PAUSE: Duration = Duration::from_millis(20);
 #[derive(Default)]
 pub(crate) struct Projections {
     all: Vec<Arc<Projection>>,
-    pub(super) history: Option<Arc<HistoryWriter>>,
+    history: Option<Arc<HistoryWriter>>,
 }
 
 impl Projections {
@@ -46,7 +46,7 @@ impl Projections {
         kept: Vec<KeptType>,
         tenant_header: Option<String>,
     ) -> Self {
-        let mut handlers: BTreeMap<String, HashMap<_, Vec<_>>> = BTreeMap::new();
+        let mut handlers: BTreeMap<String, Handlers> = BTreeMap::new();
         for endpoint in endpoints {
             if let Some(name) = endpoint.info.read.projection {
                 let by_event = handlers.entry(name.to_owned()).or_default();
@@ -59,7 +59,12 @@ impl Projections {
         };
         let scope = format!("{}:{}", node.identity.namespace, node.identity.service);
         let is_local = node.transport.in_process().is_some();
-        let projection = |name: String, mut names: Vec<_>, handlers| {
+        // Without a broker, the bus writes the history.
+        let keepers: Vec<_> = kept.iter().filter(|_| !is_local).map(|kept| kept.name).collect();
+        let projected = handlers.values().flat_map(|by_event| by_event.keys().copied());
+        let settings = (node.config.limits, tenant_header);
+        let history = Arc::new(HistoryWriter::new(store.clone(), scope.clone(), projected, kept, settings));
+        let projection = |name: String, mut names: Vec<_>, sink| {
             names.sort_unstable();
             Arc::new(Projection {
                 is_read: endpoints.iter().any(|endpoint| endpoint.info.read.reads == Some(&name)),
@@ -67,7 +72,7 @@ impl Projections {
                 store: store.clone(),
                 barrier: Barrier::new(&names),
                 names,
-                handlers,
+                sink,
                 is_local,
                 known: watch::Sender::default(),
                 changed: Mutex::new(Instant::now()),
@@ -77,17 +82,11 @@ impl Projections {
                 failure: OnceLock::new(),
             })
         };
-        let own = handlers.into_iter();
-        let mut all: Vec<_> = own
-            .map(|(name, handlers)| projection(name, handlers.keys().copied().collect(), handlers))
-            .collect();
-        // Without a broker, the bus writes the history.
-        for KeptType { name, .. } in kept.iter().filter(|_| !is_local) {
-            all.push(projection(format!("{KEEPER}{name}"), vec![*name], HashMap::new()));
-        }
-        let projected = all.iter().flat_map(|projection| projection.names.iter().copied());
-        let history = HistoryWriter::new(store, scope, projected, kept, (node.config.limits, tenant_header));
-        Self { all, history: Some(Arc::new(history)) }
+        let own = handlers.into_iter().map(|(name, by_event)| {
+            projection(name, by_event.keys().copied().collect(), Sink::Handlers(by_event))
+        });
+        let keeper = |name| projection(format!("{KEEPER}{name}"), vec![name], Sink::History(history.clone()));
+        Self { all: own.chain(keepers.into_iter().map(keeper)).collect(), history: Some(history) }
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&Projection> {

@@ -2,7 +2,6 @@
 use std::{
     any::Any,
     collections::HashSet,
-    convert::Infallible,
     sync::Arc,
     time::{Duration, UNIX_EPOCH},
 };
@@ -12,12 +11,13 @@ use tracing::{error, info};
 use uuid::Uuid;
 
 use super::{
-    Projection,
+    Handlers, HistoryWriter, Projection, Sink,
     feed::{FedEvent, Feed},
 };
 use crate::{
+    BoxError,
     backend::{
-        projection::{Obstacle, ProjectionBatch, ProjectionRecord},
+        projection::{KeptEvent, Obstacle, ProjectionBatch, ProjectionRecord},
         store::{StoreError, StoreErrorKind},
         transport::{Incoming, TransportError},
     },
@@ -51,8 +51,12 @@ pub(super) enum Halt {
     Obstacle(Obstacle),
     /// The store or the broker failed, or another writer has changed the record.
     Outage(String),
-    /// The projection has stopped, and no retry is due for this long.
-    Waiting(Duration),
+}
+
+impl From<Obstacle> for Halt {
+    fn from(obstacle: Obstacle) -> Self {
+        Self::Obstacle(obstacle)
+    }
 }
 
 impl From<StoreError> for Halt {
@@ -80,7 +84,7 @@ pub(super) struct Writer<'a> {
     pub(super) failures: u32,
     pub(super) progressed: Instant,
     /// The time before which this node does not retry an obstacle.
-    pub(super) retry_at: Instant,
+    retry_at: Instant,
 }
 
 impl<'a> Writer<'a> {
@@ -97,22 +101,31 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Continues from the stored record until something goes wrong.
-    pub(super) async fn session(&mut self) -> Halt {
-        let Err(halt) = self.apply_all().await;
-        halt
+    /// Continues from the stored record until the projection stops, and returns the time until its retry. Fails at an outage.
+    pub(super) async fn session(&mut self) -> Result<Duration, BoxError> {
+        loop {
+            match self.apply_all().await {
+                Ok(backoff) => return Ok(backoff),
+                Err(Halt::Outage(error)) => return Err(error.into()),
+                Err(Halt::Obstacle(obstacle)) => match self.projection.sink {
+                    Sink::Handlers(_) => return Ok(self.stop_at(&obstacle).await?),
+                    Sink::History(_) => self.pass(&obstacle).await?,
+                },
+            }
+        }
     }
 
-    async fn apply_all(&mut self) -> Result<Infallible, Halt> {
+    /// Applies events until it fails. If the projection has stopped and no retry is due, it returns the time to wait instead.
+    async fn apply_all(&mut self) -> Result<Duration, Halt> {
         match self.projection.load().await? {
             Some(stored) => (self.record, self.version) = stored,
-            None if self.projection.was_forgotten() => return Err(Halt::Waiting(HEARTBEAT)),
+            None if self.projection.was_forgotten() => return Ok(HEARTBEAT),
             None => self.save(ProjectionRecord::new(&self.projection.names), None).await?,
         }
         let backoff = self.retry_at.saturating_duration_since(Instant::now());
         if self.record.obstacle.is_some() && !backoff.is_zero() {
             self.save_if_due(self.record.clone()).await?;
-            return Err(Halt::Waiting(backoff));
+            return Ok(backoff);
         }
         let mut feed = Feed::new(self.projection, self.node);
         loop {
@@ -120,9 +133,9 @@ impl<'a> Writer<'a> {
             let events = feed.next(&mut record).await?;
             if events.is_empty() {
                 self.save_if_due(record.clone()).await?;
-            }
-            if events.is_empty() && record.obstacle.is_none() && feed.is_idle(record.position) {
-                self.note_progress();
+                if record.obstacle.is_none() && feed.is_idle(record.position) {
+                    self.note_progress();
+                }
             }
             let (mut rest, mut limit) = (&events[..], events.len());
             while !rest.is_empty() {
@@ -136,29 +149,37 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Records an obstacle. The history goes on behind it, because waiting would only lose more events.
-    pub(super) async fn stop_at(&mut self, obstacle: &Obstacle) -> Result<(), Halt> {
+    /// Records an obstacle, and returns the time until the retry.
+    async fn stop_at(&mut self, obstacle: &Obstacle) -> Result<Duration, StoreError> {
         let mut record = self.record.clone();
-        if self.projection.is_keeper() {
-            record.pass(obstacle);
-            self.save(record, Some(self.version)).await?;
-            self.node.gaps.report_lost(&self.node.identity.node, self.projection.name(), &obstacle.problem);
-        } else {
-            record.obstacle = Some(obstacle.clone());
-            record.behind_since.get_or_insert_with(unix_ms);
-            self.save_if_due(record).await?;
-        }
+        record.obstacle = Some(obstacle.clone());
+        record.behind_since.get_or_insert_with(unix_ms);
+        self.save_if_due(record).await?;
+        self.failures = self.failures.saturating_add(1);
+        let (projection, attempts) = (self.projection.name(), self.failures);
+        error!(projection, attempts, error = obstacle.problem, "a projection has stopped; retrying");
+        let backoff = self.node.backoff(self.node.config.backoff, attempts);
+        self.retry_at = Instant::now() + backoff;
+        Ok(backoff)
+    }
+
+    /// Moves the history past an obstacle and reports the loss, because waiting would only lose more events.
+    async fn pass(&mut self, obstacle: &Obstacle) -> Result<(), StoreError> {
+        let mut record = self.record.clone();
+        record.pass(obstacle);
+        self.save(record, Some(self.version)).await?;
+        self.node.gaps.report_lost(&self.node.identity.node, self.projection.name(), &obstacle.problem);
         *self.projection.outage.lock() = None;
         Ok(())
     }
 
     /// Stores the record if it has changed, or if a heartbeat is due.
-    async fn save_if_due(&mut self, record: ProjectionRecord) -> Result<(), Halt> {
+    async fn save_if_due(&mut self, record: ProjectionRecord) -> Result<(), StoreError> {
         let is_due = record != self.record || unix_ms().abs_diff(record.updated) >= millis(HEARTBEAT);
         if is_due { self.save(record, Some(self.version)).await } else { Ok(()) }
     }
 
-    async fn save(&mut self, mut record: ProjectionRecord, expected: Option<u64>) -> Result<(), Halt> {
+    async fn save(&mut self, mut record: ProjectionRecord, expected: Option<u64>) -> Result<(), StoreError> {
         let Projection { store, key, .. } = self.projection;
         let version = store.save(key, &self.signed(&mut record), expected).await?;
         self.stored(record, version);
@@ -196,11 +217,15 @@ impl<'a> Writer<'a> {
         let beginning = Instant::now();
         let mut batch = projection.store.begin(&projection.key, self.version, config.lease).await?;
         let to_begin = beginning.elapsed();
-        let (count, ids) = if projection.is_keeper() {
-            self.keep(&mut *batch, &events[..limit], &mut record).await?;
-            (limit, Vec::new())
-        } else {
-            self.run_handlers(&mut *batch, &events[..limit], &mut record).await?
+        let (count, ids) = match &projection.sink {
+            Sink::Handlers(handlers) => {
+                self.run_handlers(handlers, &mut *batch, &events[..limit], &mut record).await?
+            }
+            Sink::History(history) => {
+                batch.keep(&rows_of(history, projection.names[0], &events[..limit])?).await?;
+                record.applied += limit as u64;
+                (limit, Vec::new())
+            }
         };
         let last = &events[count - 1];
         (record.position, record.obstacle) = (last.place, None);
@@ -209,46 +234,25 @@ impl<'a> Writer<'a> {
         }
         let waiting = events.get(count).or(feed.has_more(last.place).then_some(last));
         record.behind_since = waiting
-            .and_then(FedEvent::stored)
+            .and_then(|fed| fed.event.as_ref().ok()?.stored)
             .map(|stored| millis(stored.duration_since(UNIX_EPOCH).unwrap_or_default()));
         let committing = Instant::now();
         let committed = batch.commit(&self.signed(&mut record), &ids, config.retention).await;
         self.overhead = to_begin + committing.elapsed();
-        let version = committed.map_err(|error| self.halt_of(last, error))?;
+        let version = committed.map_err(|error| match (&projection.sink, error.kind()) {
+            // For the history, a rejection is an outage, because it would skip the event at an obstacle.
+            (Sink::Handlers(_), StoreErrorKind::Refused) => obstacle(last, &error.to_string()),
+            _ => error.into(),
+        })?;
         self.stored(record, version);
         self.note_progress();
         Ok(count)
     }
 
-    /// A rejection is the event's fault. The history must not take it for that, because it would skip the event.
-    fn halt_of(&self, event: &FedEvent, error: StoreError) -> Halt {
-        match error.kind() {
-            StoreErrorKind::Refused if !self.projection.is_keeper() => obstacle(event, &error.to_string()),
-            _ => error.into(),
-        }
-    }
-
-    async fn keep(
-        &self,
-        batch: &mut dyn ProjectionBatch,
-        events: &[FedEvent],
-        record: &mut ProjectionRecord,
-    ) -> Result<(), Halt> {
-        let history = self.node.projections.history.as_ref().expect("a node with projections has a history");
-        let row = |fed: &FedEvent| {
-            let event = fed.event.as_ref().map_err(|problem| obstacle(fed, problem))?;
-            history
-                .row_of(self.projection.names[0], event, fed.place.into())
-                .map_err(|problem| obstacle(fed, &problem))
-        };
-        batch.keep(&events.iter().map(row).collect::<Result<Vec<_>, _>>()?).await?;
-        record.applied += events.len() as u64;
-        Ok(())
-    }
-
     /// Returns the number of events that it has dealt with, and the IDs to remember.
     async fn run_handlers(
         &self,
+        handlers: &Handlers,
         batch: &mut dyn ProjectionBatch,
         events: &[FedEvent],
         record: &mut ProjectionRecord,
@@ -270,7 +274,7 @@ impl<'a> Writer<'a> {
                 if !std::mem::take(&mut is_first) && !batch.admit_event() {
                     break;
                 }
-                self.apply(fed, event, &transaction).await?;
+                self.apply(handlers, fed, event, &transaction).await?;
                 ids.extend(id);
                 record.applied += 1;
             }
@@ -285,11 +289,12 @@ impl<'a> Writer<'a> {
     /// Runs each handler of one event.
     async fn apply(
         &self,
+        handlers: &Handlers,
         fed: &FedEvent,
         event: &Arc<Incoming>,
         transaction: &Arc<dyn Any + Send + Sync>,
     ) -> Result<(), Halt> {
-        for endpoint in self.projection.handlers.get(&*event.name).into_iter().flatten() {
+        for endpoint in handlers.get(&*event.name).into_iter().flatten() {
             let failed = |problem: &str| obstacle(fed, &format!("`{}`: {problem}", endpoint.info.title));
             let body = endpoint.read(&event.payload, &self.node.config.limits);
             let body = body.map_err(|error| failed(&format!("failed to decode the event: {error}")))?;
@@ -323,6 +328,11 @@ impl<'a> Writer<'a> {
         }
         Ok(())
     }
+}
+
+fn rows_of(history: &HistoryWriter, name: &'static str, events: &[FedEvent]) -> Result<Vec<KeptEvent>, Halt> {
+    let row = |fed: &FedEvent| history.row_of(name, fed.event.as_ref()?, fed.place.into());
+    events.iter().map(|fed| row(fed).map_err(|problem| obstacle(fed, &problem))).collect()
 }
 
 fn obstacle(event: &FedEvent, problem: &str) -> Halt {
