@@ -101,7 +101,9 @@ pub(super) fn bridge(record: &ProjectionRecord, kept: Option<Coverage>, start: P
     };
     let (has_dropped, kept) = (start.sequence > 0, kept.filter(|kept| start <= kept.until));
     let is_seamless = !has_dropped || kept.is_some_and(|kept| kept.since <= start);
-    let is_incomplete = is_new && has_dropped && !kept.is_some_and(|kept| kept.is_whole);
+    // Without a seamless history, the stream may have dropped more than the operator has accepted.
+    let is_accepted = is_seamless && record.accepted.is_some();
+    let is_incomplete = is_new && has_dropped && !is_accepted && !kept.is_some_and(|kept| kept.is_whole);
     Ok(Bridge { until, is_seamless, is_incomplete })
 }
 

@@ -148,3 +148,14 @@ fn a_new_projection_is_incomplete_unless_a_whole_history_reaches_the_stream() {
         assert_eq!((found.until, found.is_seamless, found.is_incomplete), expected, "{case}");
     }
 }
+
+#[test]
+fn an_accept_during_a_rebuild_holds_unless_more_events_may_be_lost() {
+    let mut accepted = new();
+    accepted.accepted = Some(0);
+    let is_incomplete = |record: &ProjectionRecord, kept| bridge(record, kept, at(20)).unwrap().is_incomplete;
+    assert!(is_incomplete(&new(), history(5, 30)));
+    assert!(!is_incomplete(&accepted, history(5, 30)));
+    assert!(is_incomplete(&accepted, history(5, 15)), "the history lags");
+    assert!(is_incomplete(&accepted, None), "a type is not kept");
+}
