@@ -139,7 +139,7 @@ impl<'a> Writer<'a> {
             }
             let (mut rest, mut limit) = (&events[..], events.len());
             while !rest.is_empty() {
-                match self.apply_batch(record.clone(), rest, limit.min(rest.len()), &feed).await {
+                match self.apply_batch(record.clone(), rest, &mut limit, &feed).await {
                     Ok(applied) => (rest, record) = (&rest[applied..], self.record.clone()),
                     // One at a time, so that every event before the one at fault is committed.
                     Err(Halt::Obstacle(_)) if limit > 1 => limit = 1,
@@ -205,26 +205,27 @@ impl<'a> Writer<'a> {
         *self.projection.outage.lock() = None;
     }
 
-    /// Commits at least one of the first `limit` events, and returns how many.
+    /// Commits at least one of the first `limit` events, and returns how many. It lowers `limit` to what the store admits.
     async fn apply_batch(
         &mut self,
         mut record: ProjectionRecord,
         events: &[FedEvent],
-        limit: usize,
+        limit: &mut usize,
         feed: &Feed<'_>,
     ) -> Result<usize, Halt> {
         let (projection, config) = (self.projection, &self.node.config);
         let beginning = Instant::now();
         let mut batch = projection.store.begin(&projection.key, self.version, config.lease).await?;
         let to_begin = beginning.elapsed();
+        let offered = &events[..events.len().min(*limit)];
         let (count, ids) = match &projection.sink {
             Sink::Handlers(handlers) => {
-                self.run_handlers(handlers, &mut *batch, &events[..limit], &mut record).await?
+                self.run_handlers(handlers, &mut *batch, offered, limit, &mut record).await?
             }
             Sink::History(history) => {
-                batch.keep(&rows_of(history, projection.names[0], &events[..limit])?).await?;
-                record.applied += limit as u64;
-                (limit, Vec::new())
+                batch.keep(&rows_of(history, projection.names[0], offered)?).await?;
+                record.applied += offered.len() as u64;
+                (offered.len(), Vec::new())
             }
         };
         let last = &events[count - 1];
@@ -255,6 +256,7 @@ impl<'a> Writer<'a> {
         handlers: &Handlers,
         batch: &mut dyn ProjectionBatch,
         events: &[FedEvent],
+        limit: &mut usize,
         record: &mut ProjectionRecord,
     ) -> Result<(usize, Vec<Uuid>), Halt> {
         let repeatable = |fed: &FedEvent| {
@@ -272,6 +274,7 @@ impl<'a> Writer<'a> {
                 (fed.event.as_ref().map_err(|problem| obstacle(fed, problem))?, repeatable(fed));
             if id.is_none_or(|id| applied.insert(id)) {
                 if !std::mem::take(&mut is_first) && !batch.admit_event() {
+                    *limit = count; // or each further batch would look up the IDs of all remaining events
                     break;
                 }
                 self.apply(handlers, fed, event, &transaction).await?;
