@@ -17,7 +17,7 @@ use super::{
 use crate::{
     BoxError,
     backend::{
-        projection::{KeptEvent, Obstacle, ProjectionBatch, ProjectionRecord},
+        projection::{KeptEvent, Obstacle, Place, ProjectionBatch, ProjectionRecord},
         store::{StoreError, StoreErrorKind},
         transport::{Incoming, TransportError},
     },
@@ -83,8 +83,8 @@ pub(super) struct Writer<'a> {
     /// The number of halts since the last progress.
     pub(super) failures: u32,
     pub(super) progressed: Instant,
-    /// The time before which this node does not retry an obstacle.
-    retry_at: Instant,
+    /// The position at which this node last stopped, and the time before which it does not retry there.
+    retry: (Place, Instant),
 }
 
 impl<'a> Writer<'a> {
@@ -97,7 +97,7 @@ impl<'a> Writer<'a> {
             overhead: Duration::ZERO,
             failures: 0,
             progressed: Instant::now(),
-            retry_at: Instant::now(),
+            retry: (Place::default(), Instant::now()),
         }
     }
 
@@ -122,8 +122,9 @@ impl<'a> Writer<'a> {
             None if self.projection.was_forgotten() => return Ok(HEARTBEAT),
             None => self.save(ProjectionRecord::new(&self.projection.names), None).await?,
         }
-        let backoff = self.retry_at.saturating_duration_since(Instant::now());
-        if self.record.obstacle.is_some() && !backoff.is_zero() {
+        let (stopped_at, retry_at) = self.retry;
+        let backoff = retry_at.saturating_duration_since(Instant::now());
+        if self.record.obstacle.is_some() && self.record.position == stopped_at && !backoff.is_zero() {
             self.save_if_due(self.record.clone()).await?;
             return Ok(backoff);
         }
@@ -159,7 +160,7 @@ impl<'a> Writer<'a> {
         let (projection, attempts) = (self.projection.name(), self.failures);
         error!(projection, attempts, error = obstacle.problem, "a projection has stopped; retrying");
         let backoff = self.node.backoff(self.node.config.backoff, attempts);
-        self.retry_at = Instant::now() + backoff;
+        self.retry = (self.record.position, Instant::now() + backoff);
         Ok(backoff)
     }
 
