@@ -8,7 +8,6 @@
 //! 4. `RetryLoop` runs the handler. If the retries are exhausted, `DeadLetterWriter` stores the message.
 //!
 //! `ConsumerHandlers::new` turns the kind of subscription into a `Tracking` and a `Policy`. Later steps see only those.
-mod attempt_end;
 mod checkpoint;
 mod claimed_run;
 mod dead_letter;
@@ -41,7 +40,6 @@ use crate::{
         tenant::tenant_key,
     },
 };
-pub(crate) use attempt_end::AttemptEnd;
 use checkpoint::NodeCheckpoint;
 use dead_letter::DeadLetterWriter;
 pub(crate) use forwarded::ForwardedAnswer;

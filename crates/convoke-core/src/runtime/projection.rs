@@ -26,14 +26,14 @@ use crate::{
         projection::{
             LOCAL_EPOCH, Obstacle, Place, ProjectionKey, ProjectionRecord, ProjectionStatus, ProjectionStore,
         },
-        report::ProblemKind,
         store::StoreError,
     },
     base::{backoff::Backoff, sync::Mutex},
     runtime::{
         dispatch::HandlerEndpoint,
         fresh::{Barrier, Horizon},
-        node::{Dependency, NodeInner},
+        node::NodeInner,
+        problems::{Dependency, ProblemCode, Subject},
     },
 };
 pub(crate) use history::{HistoryWriter, KeptType};
@@ -176,29 +176,29 @@ impl Projection {
     }
 
     fn dependencies(&self) -> Vec<Dependency> {
-        let name = ProblemKind::Projection(self.name()).name();
-        let problem = |needed, problem| Dependency::new(&name, needed, Some(problem));
+        let problem = |code, text: String| Subject::Projection(self.name().to_owned()).problem(code, text);
         if let Some(failure) = self.failure.get() {
-            return vec![Dependency { failed: true, ..problem(true, failure.clone()) }];
+            return vec![problem(ProblemCode::ProjectionFailed, failure.clone()).needed_if(true)];
         }
         let ProjectionStatus { position, end, has_caught_up, error, .. } = self.status();
         let mut found = Vec::new();
         if self.is_read && !has_caught_up {
-            found.push(problem(true, format!("it is being built, and is at event {position} of {end}")));
+            let text = format!("it is being built, and is at event {position} of {end}");
+            found.push(problem(ProblemCode::ProjectionBuilding, text).needed_if(true));
         }
         let silence = self.changed.lock().elapsed();
         if error.is_none() && silence > ProjectionStatus::STALLED_AFTER {
             let seconds = silence.as_secs();
-            found.push(problem(
-                false,
-                format!("it has not moved for {seconds} s: its writer is blocked or gone"),
-            ));
+            let text = format!("it has not moved for {seconds} s: its writer is blocked or gone");
+            found.push(problem(ProblemCode::ProjectionStalled, text));
         }
-        found.extend(error.map(|error| problem(false, format!("it has stopped: {error}"))));
-        found.extend(self.outage.lock().clone().map(|outage| problem(false, outage)));
+        let stopped = error.map(|error| format!("it has stopped: {error}"));
+        found.extend(stopped.map(|text| problem(ProblemCode::ProjectionStopped, text)));
+        found.extend(self.outage.lock().clone().map(|text| problem(ProblemCode::ProjectionStalled, text)));
         // Unlike the status, the record omits an incomplete history, which harms no query until a projection is built from it.
         found.extend(self.known.borrow().incomplete.as_ref().map(|reason| {
-            problem(false, format!("{reason}; if its tables are right, run `convoke projection accept`"))
+            let text = format!("{reason}; if its tables are right, run `convoke projection accept`");
+            problem(ProblemCode::ProjectionIncomplete, text)
         }));
         found
     }

@@ -17,6 +17,16 @@ const CORE: Layers = &[
     &["app"],
 ];
 
+const RUNTIME: Layers = &[
+    &["about_message", "metrics", "outgoing", "problems", "singleton_state", "staging"],
+    &["pairing"],
+    &["shared", "outbox"],
+    &["leading", "tenant"],
+    &["claim", "context", "dispatch", "fresh", "limits", "live", "mediator", "node", "projection"],
+    &["consumer", "health", "singleton"],
+    &["lifecycle", "report"],
+];
+
 const NATS: Layers = &[
     &["base"],
     &["wire"],
@@ -178,6 +188,7 @@ fn modules_in_cycles(folder: &str) -> Vec<String> {
 #[test]
 fn lower_layers_do_not_import_higher_ones() {
     assert_eq!(violations("convoke-core", CORE), [""; 0]);
+    assert_eq!(violations("convoke-core/runtime", RUNTIME), [""; 0]);
     assert_eq!(violations("convoke-nats", NATS), [""; 0]);
     assert_eq!(violations("convoke-sql", SQL), [""; 0]);
 }

@@ -11,7 +11,7 @@ use std::{
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use super::{GiveUp, HandlerWork, Policy, attempt_end::AttemptEnd};
+use super::{GiveUp, HandlerWork, Policy};
 use crate::{
     backend::{coordinator::leadership::Fence, format::NewerFormat},
     base::clock::millis,
@@ -20,6 +20,7 @@ use crate::{
     runtime::{
         claim::OwnedClaim,
         context::{Context, OutcomeRecord},
+        dispatch::AttemptEnd,
         limits::ExclusiveKey,
         node::{EventFate, NodeInner},
         shared::{AWAY_PAUSE, store_backoff},

@@ -18,10 +18,7 @@ use crate::{
     base::sync::Mutex,
     message::start_error::Error,
     runtime::{
-        dispatch::HandlerEndpoint,
-        fresh::Barrier,
-        mediator::Mediator,
-        node::{Dependency, NodeInner},
+        dispatch::HandlerEndpoint, fresh::Barrier, mediator::Mediator, node::NodeInner, problems::Dependency,
         shared::NodeShared,
     },
 };

@@ -25,9 +25,8 @@ use crate::{
     handler::behavior::Delivery,
     message::error::joined,
     runtime::{
-        consumer::AttemptEnd,
         context::{Context, OutcomeRecord},
-        dispatch::EndpointServer,
+        dispatch::{AttemptEnd, EndpointServer},
         node::NodeInner,
     },
 };
