@@ -33,7 +33,7 @@ use crate::{
 /// accepting messages immediately and does not wait for in-flight work.
 pub struct Node {
     inner: Arc<NodeInner>,
-    _pairing: JoinSet<()>,
+    pairing: JoinSet<()>,
     relaying: Option<RelayTask>,
     pub(crate) singletons: JoinSet<()>,
     /// The tasks that send the ticks of scheduled handlers.
@@ -48,7 +48,7 @@ impl Node {
         let projections = Projections::start(&inner);
         Self {
             inner,
-            _pairing: pairing,
+            pairing,
             relaying,
             singletons: JoinSet::new(),
             schedules: JoinSet::new(),
@@ -199,7 +199,9 @@ impl Node {
                 leading.leave(closed).await;
             }
         };
-        self.relaying = None; // its sweeps would write again
+        // Both would open the store again after the flush.
+        self.relaying = None;
+        self.pairing.shutdown().await;
         let flushed = timeout_at(closed.max(deadline), inner.stores.idempotency.flush());
         if futures_util::future::join3(inner.transport.close(closed), left, flushed).await.2.is_err() {
             warn!(node = self.id(), "failed to flush the store in time; raise `leave_timeout`");
