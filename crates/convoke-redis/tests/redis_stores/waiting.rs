@@ -37,7 +37,8 @@ async fn check_wake_up(server: &RedisServer, config: Config, name: &str, between
     let is_noted = async || {
         let keys = server.ask("KEYS convoke:*claim*").await.expect("it can be asked");
         let record = keys.lines().find(|line| line.ends_with(name)).expect("the record is there").to_owned();
-        server.ask(&format!("GET {record}")).await.expect("it can be asked").trim_end().ends_with(" 1")
+        let text = server.ask(&format!("GET {record}")).await.expect("it can be asked");
+        text.split_whitespace().nth_back(1) == Some("1") // the lease follows
     };
     eventually("the waiter is noted", is_noted).await;
     between().await;

@@ -11,7 +11,7 @@ use uuid::Uuid;
 use crate::support::stores;
 
 /// As many as the stores have connections for claims.
-const CLAIMS: i64 = 8;
+const CLAIMS: i64 = 7;
 
 #[tokio::test]
 async fn stores_give_up_connections_that_carry_nothing() {

@@ -329,12 +329,13 @@ proptest! {
 
     #[test]
     fn no_error_or_debug_output_shows_a_part_of_a_secret(marks in prop::array::uniform3("[!-/:-@\\[-`{-~]?")) {
-        let secret = format!("{}QZX1{}QZX2{}", marks[0], marks[1], marks[2]);
+        // The marker is longer than the random part of a temporary folder's name.
+        let secret = format!("{}QZXQZXQ1{}QZXQZXQ2{}", marks[0], marks[1], marks[2]);
         let files = SECRET_PLACES.map(|(file, text)| reader(file, text.replace('$', &secret), &[]));
         let names = ["AUTH_TOKEN", "Server__Login", "Server__Login__Tokn", "APP_SERVER__TLS", "APP_PROFILE"];
         for reader in files.into_iter().chain(names.map(|name| reader("a.toml", "", &[(name, &secret)]))) {
             let shown = format!("{reader:?} {:?} {:?}", reader.read(), Variables::new([("URL", &secret)]));
-            prop_assert!(!shown.contains("QZX"), "{secret}: {shown}");
+            prop_assert!(!shown.contains("QZXQZXQ"), "{secret}: {shown}");
         }
     }
 }
