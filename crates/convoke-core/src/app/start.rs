@@ -109,15 +109,17 @@ impl Built {
     /// # Errors
     /// Returns an error for a permanent problem, such as rejected credentials.
     pub async fn start(self) -> Result<Node, Error> {
-        self.started().await
+        self.start_after(Box::pin(async { Ok(()) })).await
     }
 
-    /// Boxed, so that a start is compiled here, and not once more for each program.
-    fn started(self) -> BoxFuture<'static, Result<Node, Error>> {
-        Box::pin(self.start_here())
+    /// Like [`start`](Self::start), and runs `preparation` after the pairing was checked and before any handler.
+    // Boxed, so that a start is compiled here, and not once more for each program.
+    #[doc(hidden)]
+    pub fn start_after(self, preparation: Preparation) -> BoxFuture<'static, Result<Node, Error>> {
+        Box::pin(self.start_here(preparation))
     }
 
-    async fn start_here(self) -> Result<Node, Error> {
+    async fn start_here(self, preparation: Preparation) -> Result<Node, Error> {
         self.log_catalogue();
         let Self { identity, config, transport, stores, leading, health_checks, registered, .. } = self;
         let Self { singletons, scheduled, wraps, carried, awaited, .. } = self;
@@ -165,7 +167,7 @@ impl Built {
             last_fine: LastFine::default(),
             backlogs: NodeBacklogs::default(),
         });
-        let pairing = check_stores(&inner).await.inspect_err(|_| inner.transport.abandon())?;
+        let pairing = prepare_stores(&inner, preparation).await.inspect_err(|_| inner.transport.abandon())?;
         register_metrics(&inner);
         inner.transport.inspected_by(NodeInspector::new(&inner));
         let forwarded = inner.forwarded.get_or_init(|| ForwardedAnswer::requests(&inner));
@@ -224,13 +226,16 @@ fn pairing(
     Some(PairingGuard::new(sides, node.problems.clone()))
 }
 
-/// Returns the task that keeps the pairing. The pairing comes last, so that a node which fails anyway changes none.
-async fn check_stores(inner: &NodeInner) -> Result<JoinSet<()>, Error> {
+type Preparation = BoxFuture<'static, Result<(), Error>>;
+
+/// Returns the task that keeps the pairing. The pairing follows the other checks, so that a node which fails them changes none.
+async fn prepare_stores(inner: &NodeInner, preparation: Preparation) -> Result<JoinSet<()>, Error> {
     read_models::prepare(inner).await?;
-    match &inner.pairing {
-        Some(pairing) => pairing.start().await,
-        None => Ok(JoinSet::new()),
-    }
+    let pairing = match &inner.pairing {
+        Some(pairing) => pairing.start().await?,
+        None => JoinSet::new(),
+    };
+    preparation.await.map(|()| pairing)
 }
 
 /// The views' progress is tracked only if a query waits for it.

@@ -1,7 +1,7 @@
 //! The SQL database of a program.
 use std::time::Duration;
 
-use convoke_core::{App, Error, backend::backoff::Backoff, wiring::BuildError};
+use convoke_core::{App, BoxFuture, Error, backend::backoff::Backoff, wiring::BuildError};
 use convoke_sql::{Database, ErrorKind, Migration, Stores};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
@@ -54,8 +54,12 @@ impl Program {
 }
 
 impl DatabasePlan {
-    /// Connects, migrates, and adds the database to the app.
-    pub(super) async fn add_to(self, app: App, settings: &Settings) -> Result<App, Error> {
+    /// Connects, and adds the database to the app. The returned future applies the migrations.
+    pub(super) async fn add_to(
+        self,
+        app: App,
+        settings: &Settings,
+    ) -> Result<(App, BoxFuture<'static, Result<(), Error>>), Error> {
         if app.has_stores() {
             return Err(Error::start(
                 "the app has both stores and a database: remove `.stores(..)`, or `.database(..)` and `.migrations(..)`",
@@ -64,22 +68,31 @@ impl DatabasePlan {
         let table = &settings.database;
         let url = table.url.as_ref().or(self.url.as_ref());
         let url = url.ok_or_else(|| Error::start("this service needs a database: set DATABASE_URL"))?;
-        let (give_up, mut backoff) = (Instant::now() + DATABASE_WAIT, RETRY_BACKOFF);
-        loop {
-            let prepared = async {
-                let database =
-                    Database::connect_with(url.trim(), table.pool_size.get(), settings.sql()).await?;
-                database.migrate(app.name(), &self.migrations).await.map(|()| database)
-            };
-            match prepared.await {
-                Ok(database) => return Ok(database.add_to(app)),
-                Err(error) if error.kind() == ErrorKind::Unavailable && Instant::now() < give_up => {
-                    warn!(%error, "the database is unavailable; retrying");
-                    sleep(backoff.next_pause()).await;
-                }
-                Err(error) => return Err(start_error(error)),
+        let database =
+            once_available(|| Database::connect_with(url.trim(), table.pool_size.get(), settings.sql()))
+                .await?;
+        let (service, app) = (app.name().to_owned(), database.add_to(app));
+        Ok((
+            app,
+            Box::pin(async move { once_available(|| database.migrate(&service, &self.migrations)).await }),
+        ))
+    }
+}
+
+/// Repeats a call while the database is unavailable.
+async fn once_available<T, F>(call: impl Fn() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, convoke_sql::Error>>,
+{
+    let (give_up, mut backoff) = (Instant::now() + DATABASE_WAIT, RETRY_BACKOFF);
+    loop {
+        match call().await {
+            Err(error) if error.kind() == ErrorKind::Unavailable && Instant::now() < give_up => {
+                warn!(%error, "the database is unavailable; retrying");
             }
+            ended => return ended.map_err(start_error),
         }
+        sleep(backoff.next_pause()).await;
     }
 }
 

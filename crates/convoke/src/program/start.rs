@@ -1,6 +1,6 @@
 //! Connects a program to its servers, and starts its node and its HTTP server.
 use convoke_axum::{ServedNode, fallbacks, health_routes, serve_node};
-use convoke_core::{App, Error, Stores, health::Finding, wiring::BuildError};
+use convoke_core::{App, BoxFuture, Error, Stores, health::Finding, wiring::BuildError};
 use tokio::net::TcpListener;
 use tracing::warn;
 
@@ -26,10 +26,11 @@ impl Program {
         }
         #[cfg(feature = "redis")]
         let wants_redis = !app.has_stores();
+        let migrations: BoxFuture<'static, _> = Box::pin(async { Ok(()) });
         #[cfg(any(feature = "postgres", feature = "sqlite"))]
-        let app = match self.database {
+        let (app, migrations) = match self.database {
             Some(database) => database.add_to(app, settings).await?,
-            None => app,
+            None => (app, migrations),
         };
         #[cfg(feature = "redis")]
         let app = if wants_redis { with_redis(app, settings).await? } else { app };
@@ -39,7 +40,8 @@ impl Program {
             Some(config) => super::cluster::join(app, config).await?,
             None => app,
         };
-        let node = app.build().map_err(|error| with_remedy(error, settings))?.start().await?;
+        // A process that is rejected must leave the tables of the running nodes as they are.
+        let node = app.build().map_err(|error| with_remedy(error, settings))?.start_after(migrations).await?;
         let router = self.routes;
         #[cfg(feature = "dashboard")]
         let router = router.merge(match &settings.dashboard_token {

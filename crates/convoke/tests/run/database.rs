@@ -13,7 +13,10 @@ use convoke::{
         sqlx::{AssertSqlSafe, Connection as _, PgPool, Postgres, SqliteConnection, query, query_scalar},
     },
 };
-use convoke_testing::{eventually, servers::PostgresServer};
+use convoke_testing::{
+    eventually,
+    servers::{NatsServer, PostgresServer},
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{Running, command};
@@ -61,6 +64,12 @@ async fn counter() -> Result<(), convoke::Error> {
             let config = Config::new(&address).node_id(1).founder(1, Member::new("n1", &address));
             convoke::run(app.function(add_on_leader).node("n1")).cluster(config)
         }
+        "next" => {
+            let rename = Migration::new("rename", "ALTER TABLE counter RENAME COLUMN total TO sum");
+            convoke::run(app.function(add))
+                .database("sqlite://counter.db")
+                .migrations(&[MIGRATIONS[0], rename])
+        }
         _ => convoke::run(app.function(add)).database("sqlite://counter.db").migrations(MIGRATIONS),
     };
     program.routes(Router::new().route("/add", post(route::<Add>()))).await
@@ -85,6 +94,20 @@ async fn a_program_keeps_its_rows_in_sqlite_without_any_variable() {
     let folder = tempfile::tempdir().expect("a folder");
     assert_eq!(added(&Running::wait_for(spawn(&folder, &[])), 2).await, 2);
     assert_eq!(added(&Running::wait_for(spawn(&folder, &[("DATABASE_URL", "")])), 3).await, 5);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_that_the_pairing_rejects_applies_no_migration() {
+    let Some(nats) = NatsServer::start_or_skip("a stray program").await else { return };
+    let folder = tempfile::tempdir().expect("a folder");
+    let running = Running::wait_for(spawn(&folder, &[("NATS_URL", &nats.url())]));
+    let is_ready =
+        async || reqwest::get(running.url("/readyz")).await.is_ok_and(|reply| reply.status().is_success());
+    eventually("it is paired", is_ready).await;
+    let stray = spawn(&folder, &[("KIND", "next")]).wait_with_output().expect("it ends");
+    let said = String::from_utf8_lossy(&stray.stderr);
+    assert!(said.contains("failed to pair the store and the broker"), "{said}");
+    assert_eq!(added(&running, 2).await, 2);
 }
 
 /// Starts a program, adds 2, makes `backup.db` as the manual says, and adds 3.
