@@ -13,7 +13,7 @@ use crate::{
 const WIDTH: usize = 80;
 
 pub(crate) async fn run(
-    StoreCommand::Adopt { service, database, without_broker }: &StoreCommand,
+    StoreCommand::Adopt { service, database, without_broker, in_nats }: &StoreCommand,
     settings: &Settings,
     printer: &Printer,
 ) -> Result<Exit, CommandFailure> {
@@ -22,12 +22,12 @@ pub(crate) async fn run(
         nats.client_of(&settings.namespace)?.check_format().await?;
     }
     let stores: Stores = match (database.or_configured(settings), &settings.redis, &nats) {
+        (.., Some(nats)) if *in_nats => nats.stores_with(settings.stores.clone())?.into(),
         (Some(url), ..) => database::node_stores(&url).await?,
         (None, Some(redis), _) => outbox::connect_redis(redis).await?.into(),
-        (None, None, Some(nats)) => nats.stores_with(settings.stores.clone())?.into(),
-        (None, None, None) => {
+        (None, None, _) => {
             return Err(CommandFailure::usage(
-                "no store was given: set --database, or --redis (or REDIS_URL)",
+                "no store was given: set --database, --redis (or REDIS_URL) or --in-nats",
             ));
         }
     };

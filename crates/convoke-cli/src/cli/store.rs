@@ -8,7 +8,7 @@ use super::database::DatabaseFlag;
 pub(crate) enum StoreCommand {
     /// Confirms that a service's store and this NATS belong together, after one of them was replaced or lost its data.
     ///
-    /// The store is the database if one is given, or else Redis, or else NATS itself. It fails while a node of the previous
+    /// The store is the database if one is given, or else Redis. It fails while a node of the previous
     /// pairing is running.
     Adopt {
         /// The service that uses the store.
@@ -19,5 +19,8 @@ pub(crate) enum StoreCommand {
         /// Confirms that the service runs without NATS from now on.
         #[arg(long)]
         without_broker: bool,
+        /// Confirms that the service keeps its store in NATS itself.
+        #[arg(long, conflicts_with = "without_broker")]
+        in_nats: bool,
     },
 }

@@ -47,9 +47,11 @@ async fn another_store_is_adopted_once_the_nodes_of_the_previous_one_have_stoppe
     let (nats_url, redis_url) = (nats.url(), redis.url());
     let servers = ["--nats", &nats_url, "--redis", &redis_url, "--output", "json"];
     let node = start(Some(&nats), None).await.expect("it starts");
-    assert!(
-        adopt(&servers[..2]).ended(0).stdout.contains("the nats store of kiosk is paired with this NATS")
-    );
+    adopt(&servers[..2]).ended(2).said(&["--in-nats"]);
+    let mistyped = [&["store", "adopt", "--service", "kiosks"], &servers[..]].concat();
+    block_in_place(|| convoke(&mistyped)).ended(1).said(&["no node of `kiosks`"]);
+    let in_nats = adopt(&["--nats", &nats_url, "--in-nats"]);
+    assert!(in_nats.ended(0).stdout.contains("the nats store of kiosk is paired with this NATS"));
     adopt(&servers).ended(1).said(&["`n1` of that pairing is running"]);
     node.stop().await;
     let adopted = adopt(&servers).ended(0).json();

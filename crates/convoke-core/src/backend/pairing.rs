@@ -49,7 +49,7 @@ impl fmt::Debug for BrokerPairing {
 /// The transport does not need to be open. For a service without a broker, pass an `InProcess` bus.
 ///
 /// # Errors
-/// Returns an error if a node of another pairing is running, or if the store or the broker fails.
+/// Returns an error if neither side knows the service, if a node of another pairing is running, or if the store or the broker fails.
 pub async fn adopt(
     namespace: &str,
     service: &str,
@@ -64,6 +64,11 @@ pub async fn adopt(
         NodeIdentity { namespace: namespace.into(), service: service.into(), node: "adopt".into() };
     let mut sides = PairingSides::new(&identity, stores, transport, true)
         .ok_or_else(|| failed(&"the transport keeps no pairing for this service"))?;
+    if sides.is_unknown().await {
+        return Err(failed(&format_args!(
+            "no node of `{service}` has used this store or this broker; check the name"
+        )));
+    }
     sides.is_adopting = true;
     match sides.settle(None, drop).await {
         Ok((_, replaced)) => Ok(replaced),

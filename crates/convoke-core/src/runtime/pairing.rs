@@ -138,7 +138,9 @@ impl PairingGuard {
     fn report(&self, replaced: Option<String>, is_emptied: bool) {
         let problem = if let Some(conflict) = replaced {
             warn!(conflict, "took over from another pairing of store and broker; old keys may run again");
-            format!("took over from another pairing, so old keys may run again: {conflict}")
+            format!(
+                "took over from another pairing, so old keys may run again or messages may be missing: {conflict}"
+            )
         } else if is_emptied {
             const EMPTIED: &str =
                 "the store was emptied or replaced; old keys run again, and unpublished messages are lost";

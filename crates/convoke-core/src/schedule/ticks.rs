@@ -88,6 +88,11 @@ impl TickSender {
     async fn run(self) {
         let mut begun = false;
         while !self.node.is_stopping() {
+            // The tick would go to another broker, and count as sent.
+            if self.node.unpaired().is_some() {
+                self.node.pause(AWAY_PAUSE).await;
+                continue;
+            }
             let done = if begun { self.advance().await } else { self.begin().await };
             match done {
                 Ok(()) => begun = true,

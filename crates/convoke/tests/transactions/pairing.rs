@@ -12,7 +12,7 @@ use std::{
 };
 
 use convoke::{
-    App, Command, Context, Error, Handled, Node, Outcome, Profile, State, Stores,
+    App, Command, Context, Error, Handled, Node, Outcome, Profile, State, Stores, Tick,
     backend::store::StoreError,
     codec::Codec,
     handler,
@@ -250,9 +250,6 @@ async fn a_node_with_the_store_of_running_nodes_and_no_broker_or_another_fails_a
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_the_broker_of_running_nodes_and_another_store_fails_at_startup() {
     on_each_store(async |store, nats| {
-        if matches!(store, Store::Sqlite(_)) {
-            return; // each node may have its own
-        }
         let Some(redis) = Store::redis().await else { return };
         let node = store.ready("n1", fast(&nats)).await;
         mentions(
@@ -272,6 +269,31 @@ async fn nodes_whose_store_hangs_still_keep_out_a_node_that_lacks_its_setting() 
     redis.pause();
     let error = Store::Nats(nats.url()).rejects(fast(&nats)).await;
     mentions(&error, &["was last used with the redis store", "given the nats store", "is running"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_falls_back_to_sqlite_does_not_join_nodes_with_a_shared_store() {
+    let (Some([nats]), Some(store)) = (servers().await, Store::redis().await) else { return };
+    let _node = store.ready("n1", fast(&nats)).await;
+    mentions(&Store::sqlite().rejects(fast(&nats)).await, &["given the sqlite store", "is running"]);
+}
+
+#[handler(every = "1s")]
+async fn sweep(_: Tick) -> Handled {
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stray_node_leaves_the_schedules_alone() {
+    let (Some([nats, other]), Some(store)) = (servers().await, Store::redis().await) else { return };
+    let _node = store.ready("n1", fast(&nats)).await;
+    other.kill();
+    let stray = start(shop("stray").function(sweep), store.connect().await, fast(&other)).await.unwrap();
+    other.restart().await.unwrap();
+    mentions(&ends(stray).await, &["`n1` of that pairing is running"]);
+    let Store::Redis(redis) = &store else { unreachable!() };
+    let keys = redis.ask("KEYS *:schedule:*").await.unwrap();
+    assert!(!keys.contains("sweep"), "{keys}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -439,8 +461,8 @@ async fn each_service_and_namespace_has_its_own_pairing_and_nodes_that_share_no_
         (mail("m1"), &in_nats, fast(&nats)),
         (App::new("bills").function(note), &store, None),
         (listener, &in_nats, fast(&nats)),
-        (files[0].app("f1"), &files[0], fast(&nats)),
-        (files[1].app("f2"), &files[1], fast(&nats)),
+        (App::new("till").node("f1").function(note), &files[0], fast(&nats)),
+        (App::new("till").node("f2").function(note), &files[1], fast(&nats)),
     ] {
         nodes.push(ready(start(app, store.connect().await, broker).await).await);
     }

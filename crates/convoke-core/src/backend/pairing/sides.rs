@@ -1,6 +1,7 @@
 //! Compares the two records of a pairing, and changes them.
 use std::{mem, sync::Arc, time::Duration};
 
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -35,6 +36,8 @@ pub(crate) struct PairingSides {
     names: [&'static str; 2],
     /// The number of sides that must name the other one.
     bound: usize,
+    /// False for a store that only one node can reach, such as SQLite.
+    is_shared: bool,
     is_guarded: bool,
     /// True if an operator has confirmed the pairing.
     pub(super) is_adopting: bool,
@@ -85,7 +88,8 @@ impl PairingSides {
             identity: identity.clone(),
             scope: format!("{namespace}:{service}{SCOPE_SUFFIX}"),
             names: [stores.idempotency.name(), capability.name],
-            bound: 1 + usize::from(broker.is_some() && shares_work && stores.idempotency.is_shared()),
+            bound: 1 + usize::from(broker.is_some() && shares_work),
+            is_shared: stores.idempotency.is_shared(),
             is_guarded: broker.as_ref().is_some_and(|broker| broker.profile > Profile::Fast),
             sides: [stores.inbox.clone()].into_iter().chain(broker.map(|broker| broker.records)).collect(),
             is_adopting: false,
@@ -129,7 +133,7 @@ impl PairingSides {
         let PairingRecord { id, created_unix_ms, partner, .. } = record.value;
         let is_intact = id == pair.ids[side]
             && (side != STORE || created_unix_ms == pair.store_created)
-            && (side >= self.bound || partner == Some(pair.ids[1 - side]));
+            && (side >= self.bound || partner == Some(self.partner(side, pair.ids)));
         if is_intact {
             self.write(side, &mut record, pair).await?;
         }
@@ -139,6 +143,17 @@ impl PairingSides {
     /// Returns `true` if the store names the broker of `pair` now. It writes nothing.
     pub(crate) async fn owns_store(&self, pair: Pair) -> bool {
         self.load(STORE).await.is_ok_and(|record| record.value.partner == Some(pair.ids[BROKER]))
+    }
+
+    /// The ID that a side names. To the broker, all stores that are not shared count as one.
+    fn partner(&self, side: usize, ids: [Uuid; 2]) -> Uuid {
+        if side == BROKER && !self.is_shared { Uuid::max() } else { ids[1 - side] }
+    }
+
+    /// Returns `true` if neither side has a record.
+    pub(super) async fn is_unknown(&self) -> bool {
+        let records = join_all((0..self.count()).map(|side| self.load(side))).await;
+        records.iter().all(|record| record.as_ref().is_ok_and(|record| record.value.id.is_nil()))
     }
 
     async fn load(&self, side: usize) -> Result<VersionedRecord<PairingRecord>, StoreError> {
@@ -165,7 +180,10 @@ impl PairingSides {
             records.insert(0, record);
         }
         let is_foreign = |side: &usize| {
-            let is_own = |id| id == ids[1 - side] || known.is_some_and(|known| id == known.ids[1 - side]);
+            let is_own = |id| {
+                id == self.partner(*side, ids)
+                    || known.is_some_and(|known| id == self.partner(*side, known.ids))
+            };
             records[*side].value.partner.is_some_and(|partner| !is_own(partner))
         };
         let foreign = (0..self.bound).filter(is_foreign).collect();
@@ -179,9 +197,9 @@ impl PairingSides {
         record: &mut VersionedRecord<PairingRecord>,
         pair: Pair,
     ) -> Result<(), StoreError> {
-        let (before, other) = (record.value.clone(), 1 - side);
+        let (before, partner) = (record.value.clone(), self.partner(side, pair.ids));
         if side < self.bound {
-            record.value.pair_with(pair.ids[other], self.names[other], &self.identity.node, self.is_guarded);
+            record.value.pair_with(partner, self.names[1 - side], &self.identity.node, self.is_guarded);
         }
         record.value.renew();
         if record.value == before { Ok(()) } else { record.save().await }
