@@ -10,7 +10,7 @@ use convoke_core::{
     health::Finding,
 };
 use convoke_sql::{
-    Config, SqlDatabase, Stores, check_single_host,
+    Config, SqlDatabase, Stores, check_single_host, check_sqlite_log,
     sqlx::{Pool, Postgres, Sqlite, pool::PoolOptions},
 };
 
@@ -94,6 +94,9 @@ async fn stores<D: SqlDatabase>(url: &str) -> Result<Stores<D>, CommandFailure> 
 
 fn pool<D: SqlDatabase>(url: &str) -> Result<Pool<D>, CommandFailure> {
     check_single_host(url).map_err(|error| CommandFailure::usage(format!("--database: {error}")))?;
+    if matches!(dialect(url)?, SqlDialect::Sqlite) {
+        check_sqlite_log(url)?;
+    }
     let options = PoolOptions::new().acquire_timeout(CONNECT_TIMEOUT);
     options.connect_lazy(url).map_err(|error| CommandFailure::usage(format!("--database: {error}")))
 }

@@ -21,4 +21,6 @@ mod transaction;
 
 pub use database::Database;
 pub use migration::Migration;
+#[cfg(feature = "sqlite")]
+pub use pool::check_sqlite_log;
 pub use transaction::AnyTx;

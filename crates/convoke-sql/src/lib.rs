@@ -29,6 +29,9 @@ mod records;
 mod stores;
 mod transaction;
 
+#[cfg(feature = "sqlite")]
+#[doc(hidden)]
+pub use any::check_sqlite_log;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub use any::{AnyTx, Database, Migration};
 pub use base::{

@@ -65,6 +65,18 @@ async fn another_store_is_adopted_once_the_nodes_of_the_previous_one_have_stoppe
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_backup_next_to_the_log_of_another_database_is_not_opened() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path().display();
+    let database = Database::connect(&format!("sqlite://{path}/kiosk.db")).await.expect("it opens");
+    let backup = format!("VACUUM INTO '{path}/backup.db'");
+    database.execute(&*backup.leak()).await.expect("a backup");
+    std::fs::copy(format!("{path}/kiosk.db-wal"), format!("{path}/backup.db-wal")).expect("there is a log");
+    adopt(&["--without-broker", "--database", &format!("sqlite:{path}/backup.db")])
+        .said(&["delete the -wal"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_database_is_adopted_without_a_broker_and_also_if_its_record_is_damaged() {
     let Some(nats) = NatsServer::start_or_skip("adopt").await else { return };
     let folder = tempfile::tempdir().expect("a folder");

@@ -71,7 +71,7 @@ impl Database {
                 AnyKind::Postgres(stores(pool::postgres(&url, pool_size)?, config).await?)
             }
             #[cfg(feature = "sqlite")]
-            "sqlite" => AnyKind::Sqlite(stores(pool::sqlite(&url, pool_size)?, config).await?),
+            "sqlite" => AnyKind::Sqlite(stores(pool::sqlite(&url, pool_size).await?, config).await?),
             other => return Err(unsupported(other)),
         }))
     }

@@ -31,8 +31,11 @@ pub(super) fn postgres(url: &str, size: u32) -> Result<Pool<sqlx::Postgres>, Err
 }
 
 #[cfg(feature = "sqlite")]
-pub(super) fn sqlite(url: &str, size: u32) -> Result<Pool<sqlx::Sqlite>, Error> {
-    use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode};
+pub(super) async fn sqlite(url: &str, size: u32) -> Result<Pool<sqlx::Sqlite>, Error> {
+    use sqlx::{
+        ConnectOptions as _, Connection as _,
+        sqlite::{SqliteConnectOptions, SqliteJournalMode},
+    };
 
     let malformed = || Error::refused("the database URL is malformed: write sqlite://path/to/file.db");
     let options: SqliteConnectOptions = url.parse().map_err(|_| malformed())?;
@@ -47,13 +50,26 @@ pub(super) fn sqlite(url: &str, size: u32) -> Result<Pool<sqlx::Sqlite>, Error> 
     if let Some(folder) = file.parent().filter(|folder| !folder.as_os_str().is_empty() && !folder.is_dir()) {
         return Err(Error::refused(format!("the folder {folder:?} of the SQLite database does not exist")));
     }
+    check_sqlite_log(url)?;
+    // Only this connection may create the file. A later one would replace a file that was moved away, and empty its log.
+    let create = async { options.clone().create_if_missing(true).connect().await?.close().await };
+    create.await.map_err(|error| Error::of("failed to open the SQLite database", error))?;
+    Ok(lazy(options.create_if_missing(false).journal_mode(SqliteJournalMode::Wal), size))
+}
+
+/// Returns an error if opening the SQLite database at this URL would corrupt it.
+#[cfg(feature = "sqlite")]
+#[doc(hidden)]
+pub fn check_sqlite_log(url: &str) -> Result<(), Error> {
+    let options = url.parse::<sqlx::sqlite::SqliteConnectOptions>();
+    let Ok(file) = options.as_ref().map(|options| options.get_filename()) else { return Ok(()) };
     if has_foreign_log(file).unwrap_or(false) {
         return Err(Error::refused(format!(
             "the SQLite database {file:?} was replaced, and the write-ahead log of the old one would corrupt it: if you have \
              restored a backup, delete the -wal and -shm files next to it"
         )));
     }
-    Ok(lazy(options.create_if_missing(true).journal_mode(SqliteJournalMode::Wal), size))
+    Ok(())
 }
 
 /// Returns `true` if a write-ahead log has pages although the file is not in WAL mode, as a backup by `VACUUM INTO` is not.

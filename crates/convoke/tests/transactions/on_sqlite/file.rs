@@ -77,6 +77,17 @@ async fn a_stop_completes_the_file_and_leaves_the_applications_pool_and_other_no
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_connection_does_not_replace_a_file_that_was_moved_away() {
+    let folder = tempfile::tempdir().unwrap();
+    let [file, aside] = ["shop.db", "aside.db"].map(|name| folder.path().join(name));
+    let (database, node) = start_on(&file, Config::default()).await;
+    node.stop().await; // it closes the pool's connections
+    fs::rename(&file, &aside).unwrap();
+    let _ = database.execute("SELECT count(*) FROM orders").await;
+    assert!(!file.exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_removed_or_replaced_file_shows_in_health_and_takes_no_commit_until_it_is_back() {
     let folder = tempfile::tempdir().unwrap();
     let [file, aside] = ["shop.db", "aside.db"].map(|name| folder.path().join(name));
