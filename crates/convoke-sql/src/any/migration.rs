@@ -17,7 +17,10 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::{
     base::error::{Error, code_of},
     database::{SqlDatabase, no_response},
-    stores::{Stores, migrate::lock_wait::until_unlocked},
+    stores::{
+        Stores,
+        migrate::lock_wait::{MIGRATION_TIMEOUT, until_unlocked},
+    },
 };
 use list::MigrationList;
 use run::MigrationRun;
@@ -26,6 +29,8 @@ use split::BOM;
 
 /// The longest time that reading the list of applied migrations may take.
 const LIST_TIMEOUT: Duration = Duration::from_secs(15);
+/// The longest time that a migration without a transaction may take. An index of a large table takes hours.
+const WITHOUT_TRANSACTION_TIMEOUT: Duration = Duration::from_hours(24);
 /// The SQLSTATEs of a statement that cannot run in a transaction, or not before an earlier statement is committed.
 const NEEDS_COMMIT: [&str; 4] = ["25001", "2D000", "55006", "55P04"];
 
@@ -56,7 +61,8 @@ impl Migration {
     /// On Postgres, a statement waits 500 ms for a lock, so that it does not hold up running nodes. The transaction is then
     /// rolled back and tried again, for up to 10 minutes.
     ///
-    /// On SQLite, `PRAGMA foreign_keys = OFF` applies to the whole migration. Foreign keys are then checked before the commit.
+    /// On SQLite, foreign keys are off for the whole of a migration with `PRAGMA foreign_keys = OFF` or `DROP TABLE`. They are
+    /// then checked before the commit.
     #[must_use]
     pub const fn new(name: &'static str, sql: &'static str) -> Self {
         Self { name, sql, has_transaction: true }
@@ -80,6 +86,10 @@ impl Migration {
     #[must_use]
     pub const fn without_transaction(self) -> Self {
         Self { has_transaction: false, ..self }
+    }
+
+    fn timeout(&self) -> Duration {
+        if self.has_transaction { MIGRATION_TIMEOUT } else { WITHOUT_TRANSACTION_TIMEOUT }
     }
 
     fn checksum(&self) -> String {
@@ -136,7 +146,8 @@ where
             None => {
                 let run =
                     MigrationRun { pool, service, migration, script: Script::of::<D>(migration, is_pooled)? };
-                let applied = until_unlocked::<D, _, _>(migration.name, || run.apply()).await;
+                let applied =
+                    until_unlocked::<D, _, _>(migration.name, migration.timeout(), || run.apply()).await;
                 // On a SQLite connection that knows the old schema, sqlx would misread the columns of `SELECT *`.
                 stores.close_file().await;
                 applied.map_err(|error| migration.failure(error))?

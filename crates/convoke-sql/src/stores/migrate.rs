@@ -21,7 +21,7 @@ use crate::{
         check::{check_pool, is_missing_table, newer_schema},
     },
 };
-use lock_wait::{take_lock, until_unlocked};
+use lock_wait::{MIGRATION_TIMEOUT, take_lock, until_unlocked};
 
 /// The codes for a user who may not create tables and for a read-only server in Postgres, and for a read-only file in SQLite.
 const MAY_NOT_CREATE: [&str; 3] = ["42501", "25006", "8"];
@@ -74,7 +74,7 @@ impl<D: SqlDatabase> Stores<D> {
             if applied.iter().any(|(number, _)| *number == step.number) {
                 continue;
             }
-            match until_unlocked::<D, _, _>(step.name, || step.apply(pool)).await {
+            match until_unlocked::<D, _, _>(step.name, MIGRATION_TIMEOUT, || step.apply(pool)).await {
                 Ok(()) => info!(step = step.number, migration = step.name, "applied a migration"),
                 Err(error) if is_duplicate(&error) && step.is_applied(pool).await.map_err(failed)? => {}
                 Err(error) if !step.is_required && MAY_NOT_CREATE.contains(&&*code_of(&error)) => {

@@ -5,7 +5,7 @@ use tracing::info;
 use super::{Migration, list::MigrationList, script::Script};
 use crate::{
     database::{SqlDatabase, StoredRow},
-    stores::migrate::lock_wait::{MIGRATION_TIMEOUT, take_lock},
+    stores::migrate::lock_wait::take_lock,
 };
 
 /// The milliseconds after which Postgres releases the lock of a node that froze during a migration.
@@ -77,7 +77,8 @@ where
         if D::ONE_WRITER {
             return "BEGIN IMMEDIATE".to_owned();
         }
-        let idle = if self.script.has_transaction { IDLE_MILLIS_MAX } else { MIGRATION_TIMEOUT.as_millis() };
+        let idle =
+            if self.script.has_transaction { IDLE_MILLIS_MAX } else { self.migration.timeout().as_millis() };
         format!("BEGIN; {} SET LOCAL idle_in_transaction_session_timeout = {idle}", take_lock::<D>())
     }
 
@@ -92,7 +93,8 @@ where
         {
             let (child, parent) = (row.text(0), row.text(1));
             return Err(sqlx::Error::InvalidArgument(format!(
-                "a foreign key of `{child}` refers to a missing row of `{parent}`; update or delete such rows in the migration"
+                "a foreign key of `{child}` refers to a missing row of `{parent}`; replace a table within one \
+                 migration, and delete the rows that refer to a deleted row yourself"
             )));
         }
         if D::SHARED && !self.script.has_transaction {

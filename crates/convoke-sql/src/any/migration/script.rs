@@ -46,30 +46,24 @@ impl Script {
         if self.has_transaction { vec![texts.collect()] } else { texts.map(Into::into).collect() }
     }
 
-    /// Returns `true` if it turns SQLite's foreign keys off, or rebuilds a table. With them on, dropping the old table would
+    /// Returns `true` if it turns SQLite's foreign keys off, or drops a table. With them on, that would
     /// delete the rows that refer to it.
     pub(super) fn needs_foreign_keys_off(&self) -> bool {
         let turns_off = |one: &SqlStatement<'_>| {
             one.names().any(|name| name == "foreign_keys")
                 && one.names().any(|name| ["off", "0", "false", "no"].contains(&&*name))
         };
+        let temporary: Vec<_> = self.statements.iter().filter_map(temporary_table).collect();
         self.statements.iter().any(|one| one.starts_with(&["PRAGMA"]) && turns_off(one))
-            || self.has_in_order(dropped_table, renamed_table)
-            || self.has_in_order(dropped_table, created_table)
-            || self.renames_old_table()
+            || self.statements.iter().filter_map(dropped_table).any(|name| !temporary.contains(&name))
     }
 
     /// Returns `true` if it renames a table and then drops it. By default, SQLite would make other tables refer to the new name.
     pub(super) fn renames_old_table(&self) -> bool {
-        self.has_in_order(renamed_table, dropped_table)
-    }
-
-    /// Returns `true` if `first` finds a table's name in one statement, and `then` finds the same name in a later one.
-    fn has_in_order(&self, first: FindTable, then: FindTable) -> bool {
-        let mut found = Vec::new();
+        let mut renamed = Vec::new();
         self.statements.iter().any(|one| {
-            found.extend(first(one));
-            then(one).is_some_and(|name| found.contains(&name))
+            renamed.extend(one.names().next_back().filter(|_| one.contains("RENAME TO")));
+            dropped_table(one).is_some_and(|name| renamed.contains(&name))
         })
     }
 
@@ -81,21 +75,13 @@ impl Script {
     }
 }
 
-type FindTable = fn(&SqlStatement<'_>) -> Option<String>;
-
 fn dropped_table(statement: &SqlStatement<'_>) -> Option<String> {
     statement.names().next_back().filter(|_| statement.starts_with(&["DROP TABLE"]))
 }
 
-/// Returns the new name.
-fn renamed_table(statement: &SqlStatement<'_>) -> Option<String> {
-    let is_rename = statement.starts_with(&["ALTER TABLE"]) && statement.contains("RENAME TO");
-    statement.names().next_back().filter(|_| is_rename)
-}
-
-fn created_table(statement: &SqlStatement<'_>) -> Option<String> {
+fn temporary_table(statement: &SqlStatement<'_>) -> Option<String> {
     let head = statement.names().take_while(|word| word != "(" && word != "as");
-    head.last().filter(|_| statement.starts_with(&["CREATE TABLE"]))
+    head.last().filter(|_| statement.starts_with(&["CREATE TEMP TABLE", "CREATE TEMPORARY TABLE"]))
 }
 
 fn is_control(statement: &SqlStatement<'_>) -> bool {

@@ -26,9 +26,10 @@ pub(crate) fn take_lock<D: SqlDatabase>() -> String {
     [D::DIALECT.plain_isolation, if D::SHARED { SHORT_WAIT } else { "" }, D::DIALECT.schema_lock].concat()
 }
 
-/// Repeats a migration's transaction for as long as it fails to get a lock.
+/// Repeats a migration's transaction while it fails to get a lock, for at most `within`.
 pub(crate) async fn until_unlocked<D: SqlDatabase, T, F>(
     migration: &str,
+    within: Duration,
     apply: impl Fn() -> F,
 ) -> Result<T, sqlx::Error>
 where
@@ -36,12 +37,12 @@ where
 {
     let (began, mut backoff) = (Instant::now(), BACKOFF);
     loop {
-        let error = match timeout_at(began + MIGRATION_TIMEOUT, apply()).await {
+        let error = match timeout_at(began + within, apply()).await {
             Ok(Err(error)) if code_of(&error) == LOCK_TIMEOUT || BUSY.contains(&&*code_of(&error)) => error,
             ended => return ended.unwrap_or_else(|_| Err(no_response::<D>())),
         };
         let pause = backoff.next_pause();
-        if began.elapsed() + 2 * pause >= MIGRATION_TIMEOUT {
+        if began.elapsed() + 2 * pause >= within {
             return Err(error);
         }
         let seconds = began.elapsed().as_secs();

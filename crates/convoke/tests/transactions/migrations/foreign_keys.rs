@@ -35,8 +35,11 @@ async fn rebuilding_a_table_keeps_the_rows_that_refer_to_it() {
         database.migrate("bank", &[TABLES, Migration::new(sql, sql)]).await.unwrap();
         assert_eq!(entries(&database).await, ["ann", "bob"], "{sql}");
     }
-    let delete =
-        Migration::new("delete", "-- PRAGMA foreign_keys = OFF;\nDELETE FROM accounts WHERE id = 'ann'");
+    let delete = Migration::new(
+        "delete",
+        "-- PRAGMA foreign_keys = OFF;
+        CREATE TEMP TABLE closed AS SELECT 'ann'; DELETE FROM accounts WHERE id IN closed; DROP TABLE closed",
+    );
     database.migrate("bank", &[delete]).await.unwrap();
     assert_eq!(entries(&database).await, ["bob"], "other migrations still cascade");
 }
@@ -45,7 +48,7 @@ async fn rebuilding_a_table_keeps_the_rows_that_refer_to_it() {
 async fn a_migration_that_breaks_a_foreign_key_is_rolled_back() {
     let (_folder, database) = sqlite().await;
     let copies_nothing = "DROP TABLE accounts; CREATE TABLE accounts (id TEXT PRIMARY KEY)";
-    for sql in ["PRAGMA foreign_keys = OFF; DELETE FROM accounts", copies_nothing] {
+    for sql in ["PRAGMA foreign_keys = OFF; DELETE FROM accounts", copies_nothing, "DROP TABLE accounts"] {
         let error = refusal(&database, &[TABLES, Migration::new("broken", sql)]).await;
         assert!(error.contains("a foreign key of `entries`"), "{error}");
         assert_eq!(texts(&database, "SELECT id FROM accounts ORDER BY 1").await, ["ann", "bob"]);
