@@ -28,6 +28,8 @@ struct Reading {
     time: SystemTime,
     asked: Instant,
     answered: Instant,
+    /// This machine's time at the request.
+    own: SystemTime,
 }
 
 impl BrokerClock {
@@ -38,9 +40,10 @@ impl BrokerClock {
             ts: String,
         }
         let (verb, asked) = (format!("STREAM.INFO.{}", names.stream(StreamSource::Due)), Instant::now());
+        let own = SystemTime::now();
         let info = requests.api::<Info>(&verb, &Value::Null).await;
         if let Some(time) = info.ok().and_then(|info| parse_time(&info.ts)) {
-            *self.0.lock() = Some(Reading { time, asked, answered: Instant::now() });
+            *self.0.lock() = Some(Reading { time, asked, answered: Instant::now(), own });
         }
     }
 
@@ -56,12 +59,34 @@ impl BrokerClock {
             Err(ahead) => (ahead.duration(), "ahead of"),
         };
         let found = format!("this machine's clock is {:.0} s {side} the NATS server's", skew.as_secs_f64());
-        Some(Finding::warning("clock", found).remedy("synchronize the clocks, for example with NTP"))
+        Some(
+            Finding::warning("clock", found).remedy(
+                "synchronize the clocks, for example with NTP; beyond 30 s, requests between nodes fail",
+            ),
+        )
     }
 
     fn unless_within(&self, margin: Duration) -> Option<SystemTime> {
-        let Reading { time, asked, answered } = (*self.0.lock())?;
+        let Reading { time, asked, answered, own: own_before } = (*self.0.lock())?;
         let (earliest, own, latest) = (time + answered.elapsed(), SystemTime::now(), time + asked.elapsed());
-        (own + margin < earliest || own > latest + margin).then_some(latest)
+        // The monotonic clock stands still while the machine is suspended, and the reading is then too early.
+        let has_jumped = own > own_before + asked.elapsed() + AGREES_WITHIN;
+        (own + margin < earliest || own > latest + margin && !has_jumped).then_some(latest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reading_from_before_a_suspension_does_not_turn_the_time_back() {
+        let (now, asked) = (SystemTime::now(), Instant::now());
+        let earlier = now - Duration::from_hours(1);
+        let clock =
+            |own| BrokerClock(Mutex::new(Some(Reading { time: earlier, asked, answered: asked, own })));
+        assert_eq!(clock(earlier).now(), None, "the clocks agreed an hour ago");
+        let own = SystemTime::now();
+        assert!(clock(own).now().is_some_and(|time| time < now), "this machine is an hour ahead");
     }
 }

@@ -45,7 +45,8 @@ impl Transport {
         let (names, requests) = (self.names()?, &*self.server.requests);
         let index = EventIndex { requests, names };
         let state = index.info().await.map_err(unavailable)?;
-        let since = SystemTime::now().checked_sub(age + CLOCK_SKEW_MAX).unwrap_or(SystemTime::UNIX_EPOCH);
+        let now = self.server.clock.now().unwrap_or_else(SystemTime::now);
+        let since = now.checked_sub(age + CLOCK_SKEW_MAX).unwrap_or(SystemTime::UNIX_EPOCH);
         let start = index
             .first_after(since, state.first_kept()..state.state.last_seq + 1)
             .await
