@@ -3,9 +3,7 @@ mod by_handler;
 
 use std::collections::BTreeMap;
 
-use convoke_core::backend::transport::{TransportError, TransportErrorKind};
-use serde::Deserialize;
-use serde_json::json;
+use convoke_core::backend::transport::TransportError;
 
 pub(crate) use by_handler::BacklogReader;
 
@@ -16,20 +14,12 @@ use crate::{
     server::ServerAccess,
 };
 
-#[derive(Deserialize)]
-struct ConsumerList {
-    #[serde(default)]
-    total: usize,
-    #[serde(default)]
-    consumers: Vec<ConsumerInfo>,
-}
-
 /// The number of events and enqueued commands that a service has not handled yet. An event counts once for each consumer.
 pub(crate) async fn backlog(server: &ServerAccess, names: &NodeSubjects) -> Result<u64, TransportError> {
     let mut backlog = 0;
     for source in [StreamSource::Events, StreamSource::Jobs, StreamSource::Due] {
         let waiting = unacknowledged(server, &names.stream(source), &names.service).await;
-        backlog += waiting.map_err(unavailable)?.values().sum::<u64>();
+        backlog += waiting.map_err(ApiError::into_unavailable)?.values().sum::<u64>();
     }
     Ok(backlog)
 }
@@ -49,18 +39,7 @@ pub(crate) async fn unacknowledged(
     Ok(own.map(|consumer| (consumer.name.clone(), consumer.waiting())).collect())
 }
 
+/// Reads every page, because a backlog without some consumers would be too low.
 async fn consumers(server: &ServerAccess, stream: &str) -> Result<Vec<ConsumerInfo>, ApiError> {
-    let (verb, mut found) = (format!("CONSUMER.LIST.{stream}"), Vec::new());
-    loop {
-        let page: ConsumerList = server.requests.api(&verb, &json!({ "offset": found.len() })).await?;
-        let is_empty = page.consumers.is_empty();
-        found.extend(page.consumers);
-        if is_empty || found.len() >= page.total {
-            return Ok(found);
-        }
-    }
-}
-
-fn unavailable(error: ApiError) -> TransportError {
-    TransportError::new(TransportErrorKind::Unavailable, error.to_string())
+    server.requests.list_consumers(&format!("CONSUMER.LIST.{stream}"), usize::MAX).await
 }

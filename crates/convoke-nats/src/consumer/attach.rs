@@ -1,8 +1,7 @@
 //! Makes sure that the server has the consumer, under its fixed name.
 
 use convoke_core::backend::transport::{Position, StreamNotice};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{
     AttachedConsumer, CEILING, ConsumerCursor, ConsumerInfo, EventConsumer, IN_HAND, ReadPosition, Settling,
@@ -21,9 +20,6 @@ use crate::{
         format, raise,
     },
 };
-
-/// The most pages of consumer names that are read. The server puts 1024 on each.
-const PAGES_MAX: usize = 64;
 
 impl EventConsumer {
     /// Attaches to the stream.
@@ -101,10 +97,9 @@ impl EventConsumer {
         stream: &str,
         cursor: &ConsumerCursor,
     ) -> Result<ConsumerInfo, Error> {
-        let verb = format!("CONSUMER.INFO.{stream}.{}", self.name);
-        match self.server.requests.api::<ConsumerInfo>(&verb, &Value::Null).await {
-            Ok(info) => self.compare(stream, info, cursor).await,
-            Err(error) if error.err_code() == api::CONSUMER_NOT_FOUND => self.create(stream).await,
+        match self.server.requests.find_consumer(stream, &self.name).await {
+            Ok(Some(info)) => self.compare(stream, info, cursor).await,
+            Ok(None) => self.create(stream).await,
             Err(error) => Err(self.failed(&error)),
         }
     }
@@ -139,38 +134,13 @@ impl EventConsumer {
     }
 
     pub(crate) async fn consumer_names(&self, stream: &str) -> Result<Vec<String>, Error> {
-        #[derive(Deserialize)]
-        struct Page {
-            total: usize,
-            consumers: Option<Vec<String>>,
-        }
-        let mut names = Vec::new();
-        for _ in 0..PAGES_MAX {
-            let verb = format!("CONSUMER.NAMES.{stream}");
-            let page: Page = self
-                .server
-                .requests
-                .api(&verb, &json!({ "offset": names.len() }))
-                .await
-                .map_err(|error| self.failed(&error))?;
-            let consumers = page.consumers.unwrap_or_default();
-            let is_last = consumers.is_empty() || names.len() + consumers.len() >= page.total;
-            names.extend(consumers);
-            if is_last {
-                break;
-            }
-        }
-        Ok(names)
+        self.server.requests.consumer_names(stream).await.map_err(|error| self.failed(&error))
     }
 
     pub(super) async fn progress(&self, stream: &str, name: &str) -> Result<ConsumerInfo, Error> {
-        let verb = format!("CONSUMER.INFO.{stream}.{name}");
-        let info: ConsumerInfo = self.server.requests.api(&verb, &Value::Null).await.map_err(|error| {
-            if error.err_code() == api::CONSUMER_NOT_FOUND {
-                return Error::unavailable(format!("the consumer {name} was removed meanwhile"));
-            }
-            self.failed(&error)
-        })?;
+        let found = self.server.requests.find_consumer::<ConsumerInfo>(stream, name).await;
+        let removed = || Error::unavailable(format!("the consumer {name} was removed meanwhile"));
+        let info = found.map_err(|error| self.failed(&error))?.ok_or_else(removed)?;
         self.check_format("consumer", &info.config)?;
         Ok(info)
     }
@@ -188,16 +158,7 @@ impl EventConsumer {
 
     /// Removes a consumer; one that is gone already is no error.
     pub(super) async fn remove(&self, stream: &str, name: &str) -> Result<(), Error> {
-        let deleted = self
-            .server
-            .requests
-            .api::<Value>(&format!("CONSUMER.DELETE.{stream}.{name}"), &Value::Null)
-            .await;
-        match deleted {
-            Ok(_) => Ok(()),
-            Err(error) if error.err_code() == api::CONSUMER_NOT_FOUND => Ok(()),
-            Err(error) => Err(self.failed(&error)),
-        }
+        self.server.requests.delete_consumer(stream, name).await.map_err(|error| self.failed(&error))
     }
 
     /// Starts at the beginning: a work queue holds only what is to be done, and a group's claims drop the repeats.

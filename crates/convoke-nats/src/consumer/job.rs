@@ -89,9 +89,8 @@ impl EventConsumer {
         let Self { name, spec, config, names, server, .. } = self;
         let wanted =
             declaration(&spec.subscription, name, &[queue.filter(names)], spec.in_flight_max, config);
-        let verb = format!("CONSUMER.INFO.{stream}.{name}");
-        let (mut config, action) = match server.requests.api::<KnownConsumer>(&verb, &Value::Null).await {
-            Ok(KnownConsumer { config }) if config.is_object() => {
+        let (mut config, action) = match server.requests.find_consumer(stream, name).await {
+            Ok(Some(KnownConsumer { config })) if config.is_object() => {
                 let differences = self.differences(stream, &wanted, &config);
                 let differences = differences.map_err(|error| AttachFailure::Other(error.to_string()))?;
                 if !first {
@@ -105,10 +104,8 @@ impl EventConsumer {
                 }
                 (changed, "update")
             }
-            Err(error) if error.err_code() != api::CONSUMER_NOT_FOUND => {
-                return Err(self.job_failure(stream, &error));
-            }
-            _ => {
+            Err(error) => return Err(self.job_failure(stream, &error)),
+            Ok(_) => {
                 self.check_namespace().await.map_err(|error| AttachFailure::Other(error.to_string()))?;
                 let mut config = wanted;
                 config["deliver_policy"] = "all".into();

@@ -8,8 +8,8 @@ use convoke_core::{
     dead_letter::DeadLetter,
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::{
@@ -182,25 +182,8 @@ fn entry<'a>(
 }
 
 async fn consumer_names(requests: &RequestInbox, stream: &str) -> Result<Vec<String>, Error> {
-    #[derive(Deserialize)]
-    struct Page {
-        total: usize,
-        consumers: Option<Vec<String>>,
-    }
-    let mut names = Vec::new();
-    for _ in 0..PAGES_MAX {
-        let page = requests
-            .api::<Page>(&format!("CONSUMER.NAMES.{stream}"), &json!({ "offset": names.len() }))
-            .await;
-        let page = page.map_err(|error| {
-            Error::unavailable(format!("failed to list the consumers of {stream}: {error}"))
-        })?;
-        names.extend(page.consumers.unwrap_or_default());
-        if names.len() >= page.total {
-            break;
-        }
-    }
-    Ok(names)
+    let names = requests.list_consumers(&format!("CONSUMER.NAMES.{stream}"), PAGES_MAX).await;
+    names.map_err(|error| Error::unavailable(format!("failed to list the consumers of {stream}: {error}")))
 }
 
 /// Returns the service and the node of a consumer that belongs to one node. A view's consumer expires within a minute.

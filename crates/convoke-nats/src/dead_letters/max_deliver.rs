@@ -8,10 +8,7 @@ use std::{
     time::SystemTime,
 };
 
-use async_nats::{
-    Message,
-    jetstream::{message::StreamMessage, stream::RawMessage},
-};
+use async_nats::Message;
 use convoke_core::{
     BoxFuture,
     backend::transport::{Consume, Envelope, Incoming, Payload, Position, Settled, Subscription},
@@ -28,6 +25,7 @@ use crate::{
     jetstream::{
         api::{self, ApiError},
         declare::StreamInfo,
+        stream_reader::{FoundMessage, StoredMessage},
     },
     jobs::{SERVICE_METADATA, is_command_consumer},
     server::ServerAccess,
@@ -56,11 +54,6 @@ pub(crate) struct MaxDeliverAdvisory {
     deliveries: u32,
     /// Somebody told it to.
     reason: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct GivenUpMessage {
-    message: RawMessage,
 }
 
 /// The owner of a message, by the name of its consumer.
@@ -112,10 +105,8 @@ impl MaxDeliverWatch {
         if !is_command_consumer(consumer) {
             return Ok(None);
         }
-        let verb = format!("CONSUMER.INFO.{stream}.{consumer}");
-        let info = match self.server.requests.api::<Value>(&verb, &Value::Null).await {
-            Err(error) if error.err_code() == api::CONSUMER_NOT_FOUND => return Ok(None),
-            info => info?,
+        let Some(info) = self.server.requests.find_consumer::<Value>(stream, consumer).await? else {
+            return Ok(None);
         };
         let service = info["config"]["metadata"][SERVICE_METADATA].as_str();
         Ok(service.filter(|service| is_word(service)).map(str::to_owned))
@@ -129,25 +120,13 @@ impl MaxDeliverWatch {
         owner: &MessageOwner<'_>,
     ) -> Result<Option<DeadLetter>, ApiError> {
         let MaxDeliverAdvisory { stream, stream_seq: sequence, .. } = advisory;
-        let got = self
-            .server
-            .requests
-            .api::<GivenUpMessage>(&format!("STREAM.MSG.GET.{stream}"), &json!({"seq": sequence}))
-            .await;
-        let raw = match got {
-            Ok(got) => got.message,
-            Err(error) if api::NO_SUCH_MESSAGE.contains(&error.err_code()) => return Ok(None),
-            Err(error) => return Err(error),
-        };
+        let (verb, body) = (format!("STREAM.MSG.GET.{stream}"), json!({"seq": sequence}));
+        let found = self.server.requests.api_if_exists::<FoundMessage>(&verb, &body, &api::NO_SUCH_MESSAGE);
+        let Some(found) = found.await? else { return Ok(None) };
         let info =
             self.server.requests.api::<StreamInfo>(&format!("STREAM.INFO.{stream}"), &Value::Null).await?;
         let position = Position { epoch: info.epoch(), sequence: *sequence };
-        let Ok(StreamMessage { subject, headers, payload, time, .. }) = StreamMessage::try_from(raw) else {
-            return Ok(None);
-        };
-        let headers = Some(headers);
-        let message =
-            Message { subject, reply: None, payload, headers, status: None, description: None, length: 0 };
+        let Ok(StoredMessage { message, time, .. }) = found.decode() else { return Ok(None) };
         super::check_format(&self.server, &message).map_err(ApiError::Transport)?;
         Ok(self.letter_of((message, time.into()), advisory, position, source, owner))
     }
@@ -202,10 +181,7 @@ impl MaxDeliverWatch {
         }
         let verb = format!("STREAM.MSG.DELETE.{}", advisory.stream);
         let body = json!({"seq": advisory.stream_seq, "no_erase": true});
-        match self.server.requests.api::<Value>(&verb, &body).await {
-            Err(error) if !api::NO_SUCH_MESSAGE.contains(&error.err_code()) => Err(error),
-            _ => Ok(()),
-        }
+        self.server.requests.api_if_exists::<Value>(&verb, &body, &api::NO_SUCH_MESSAGE).await.map(drop)
     }
 }
 

@@ -8,7 +8,6 @@ use convoke_core::{
     dead_letter::{DeadLetter, Replay, ReplayOutcome, StoredDeadLetter},
 };
 use serde::Deserialize;
-use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout_at};
 use uuid::Uuid;
 
@@ -19,10 +18,7 @@ use crate::{
         gone_nodes::{Presence, ping},
         large_payload::{self, PayloadReference},
     },
-    jetstream::{
-        api::{self, ApiError},
-        stream_reader::StreamReader,
-    },
+    jetstream::{api::ApiError, stream_reader::StreamReader},
     jobs::announce_replay,
     server::ServerAccess,
     wire::{
@@ -153,18 +149,12 @@ impl DeadLetters {
         subscription: &Subscription,
         by: Instant,
     ) -> Result<Option<ConsumerActivity>, TransportError> {
-        let verb = format!(
-            "CONSUMER.INFO.{}.{}",
-            names.stream(StreamSource::Replays),
-            names.replay_consumer(subscription)
-        );
-        let info = timeout_at(by, self.server.requests.api(&verb, &Value::Null)).await;
-        match info.map_err(|_| TransportErrorKind::TimedOut)? {
-            Ok(activity) => Ok(Some(activity)),
-            Err(error) if error.err_code() == api::CONSUMER_NOT_FOUND => Ok(None),
-            Err(ApiError::Transport(error)) => Err(error),
-            Err(answer) => Err(TransportError::new(TransportErrorKind::Unavailable, answer.to_string())),
-        }
+        let (stream, name) = (names.stream(StreamSource::Replays), names.replay_consumer(subscription));
+        let found = timeout_at(by, self.server.requests.find_consumer(&stream, &name)).await;
+        found.map_err(|_| TransportErrorKind::TimedOut)?.map_err(|error| match error {
+            ApiError::Transport(error) => error,
+            answer => answer.into_unavailable(),
+        })
     }
 
     /// Deletes the dead letter of a replay that had to wait. A recreated stream reuses numbers, so the id is compared.

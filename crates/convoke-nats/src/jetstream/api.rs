@@ -69,6 +69,11 @@ pub(crate) const WRITE_UNDER_WAY: u32 = 10164;
 pub(crate) const IN_PROCESS: u32 = 10158;
 
 impl ApiError {
+    /// Reports any failure as an outage, with the same text.
+    pub(crate) fn into_unavailable(self) -> TransportError {
+        TransportError::new(TransportErrorKind::Unavailable, self.to_string())
+    }
+
     pub(crate) fn err_code(&self) -> u32 {
         if let Self::Answer(answer) = self { answer.err_code } else { 0 }
     }
@@ -133,6 +138,19 @@ impl RequestInbox {
                 }
                 Err(error) => return Err(ApiError::Transport(error)),
             }
+        }
+    }
+
+    /// Like [`api`](Self::api), but returns `None` if the server replies with one of the codes in `not_found`.
+    pub(crate) async fn api_if_exists<T: DeserializeOwned>(
+        &self,
+        verb: &str,
+        body: &Value,
+        not_found: &[u32],
+    ) -> Result<Option<T>, ApiError> {
+        match self.api(verb, body).await {
+            Err(error) if not_found.contains(&error.err_code()) => Ok(None),
+            answer => answer.map(Some),
         }
     }
 

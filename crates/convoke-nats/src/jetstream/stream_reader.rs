@@ -30,6 +30,24 @@ pub(crate) struct StoredMessage {
     pub(crate) message: Message,
 }
 
+/// The reply to `STREAM.MSG.GET`.
+#[derive(Deserialize)]
+pub(crate) struct FoundMessage {
+    message: RawMessage,
+}
+
+impl FoundMessage {
+    pub(crate) fn decode(self) -> Result<StoredMessage, TransportError> {
+        let StreamMessage { subject, sequence, headers, payload, time } =
+            StreamMessage::try_from(self.message)
+                .map_err(|error| TransportError::new(TransportErrorKind::Refused, error))?;
+        let headers = Some(headers);
+        let message =
+            Message { subject, headers, payload, reply: None, status: None, description: None, length: 0 };
+        Ok(StoredMessage { sequence, time, message })
+    }
+}
+
 /// How much a stream holds.
 #[derive(Debug, Deserialize)]
 pub(crate) struct StreamUsage {
@@ -102,17 +120,7 @@ impl<'a> StreamReader<'a> {
     }
 
     async fn get(&self, query: Value, by: Instant) -> Result<Option<StoredMessage>, TransportError> {
-        #[derive(Deserialize)]
-        struct Found {
-            message: RawMessage,
-        }
-        let Some(Found { message }) = self.call("MSG.GET", &query, by).await? else { return Ok(None) };
-        let StreamMessage { subject, sequence, headers, payload, time } = StreamMessage::try_from(message)
-            .map_err(|error| TransportError::new(TransportErrorKind::Refused, error))?;
-        let headers = Some(headers);
-        let message =
-            Message { subject, headers, payload, reply: None, status: None, description: None, length: 0 };
-        Ok(Some(StoredMessage { sequence, time, message }))
+        self.call("MSG.GET", &query, by).await?.map(FoundMessage::decode).transpose()
     }
 
     /// Deletes a message. Returns `false` if it was gone already.

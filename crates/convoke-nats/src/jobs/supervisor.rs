@@ -10,8 +10,6 @@ use async_nats::{Subject, Subscriber};
 use bytes::Bytes;
 use convoke_core::backend::{backoff::shortened, sync::Mutex, transport::ConsumeSpec};
 use futures_util::StreamExt;
-use serde::Deserialize;
-use serde_json::json;
 use tokio::{
     sync::oneshot,
     time::{Instant, sleep, timeout},
@@ -42,8 +40,6 @@ use crate::{
 const POLL_EVERY: Duration = Duration::from_secs(2);
 /// The interval at which a stream's consumers are listed although their number is the same.
 const LIST_EVERY: Duration = Duration::from_secs(30);
-/// Pages of consumer names that are read; the server puts 1,024 on each.
-const PAGES_MAX: usize = 64;
 /// Commands in one notice, so that it stays below the server's `max_payload`.
 const NOTICE_COMMANDS_MAX: usize = 256;
 /// Replayed dead letters in flight for each queue.
@@ -63,12 +59,6 @@ struct ConsumerListing {
     at: Instant,
     /// The services that have a consumer of storage format 2.
     services: Vec<String>,
-}
-
-#[derive(Deserialize)]
-struct NamePage {
-    total: usize,
-    consumers: Option<Vec<String>>,
 }
 
 impl JobSupervisor {
@@ -167,25 +157,11 @@ impl JobSupervisor {
             return Ok(());
         }
         // A queue that other nodes keep empty shows only by its consumer.
-        let consumers = self.consumer_names(source).await?;
+        let consumers = server.requests.consumer_names(&names.stream(source)).await?;
         consumers.iter().filter_map(|name| self.queue_of(source, name)).for_each(|queue| self.read(queue));
         let services = consumers.iter().filter_map(|name| takeover::service_of(name)).map(str::to_owned);
         listings.insert(source, ConsumerListing { count, at: Instant::now(), services: services.collect() });
         Ok(())
-    }
-
-    async fn consumer_names(&self, source: StreamSource) -> Result<Vec<String>, ApiError> {
-        let EventConsumer { server, names, .. } = &self.template;
-        let (verb, mut all) = (format!("CONSUMER.NAMES.{}", names.stream(source)), Vec::new());
-        for _ in 0..PAGES_MAX {
-            let page: NamePage = server.requests.api(&verb, &json!({ "offset": all.len() })).await?;
-            let before = all.len();
-            all.extend(page.consumers.unwrap_or_default());
-            if all.len() == before || all.len() >= page.total {
-                break;
-            }
-        }
-        Ok(all)
     }
 
     /// Returns the queue of a consumer, if this node handles its command.

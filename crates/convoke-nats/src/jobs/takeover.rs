@@ -7,13 +7,12 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use serde::Deserialize;
-use serde_json::Value;
 use tokio::time::Instant;
 
 use super::{JOB_SOURCES, JobQueue};
 use crate::{
     base::subjects::{NodeSubjects, StreamSource},
-    jetstream::api::{self, ApiError},
+    jetstream::api::ApiError,
     server::ServerAccess,
 };
 
@@ -78,7 +77,7 @@ impl Takeover {
                 continue;
             }
             for source in JOB_SOURCES {
-                ask::<Value>(server, "DELETE", &names.stream(source), service).await?;
+                server.requests.delete_consumer(&names.stream(source), &format!("{service}{SUFFIX}")).await?;
             }
             tracing::info!(service, "took over the enqueued commands of an earlier release");
         }
@@ -100,22 +99,10 @@ async fn consumers_of(
     names: &NodeSubjects,
     service: &str,
 ) -> Result<Vec<ServiceConsumer>, ApiError> {
-    let mut consumers = Vec::new();
+    let (name, mut consumers) = (format!("{service}{SUFFIX}"), Vec::new());
     for source in JOB_SOURCES {
-        consumers.extend(ask::<ServiceConsumer>(server, "INFO", &names.stream(source), service).await?);
+        consumers
+            .extend(server.requests.find_consumer::<ServiceConsumer>(&names.stream(source), &name).await?);
     }
     Ok(consumers)
-}
-
-/// Returns `None` if the service has no consumer on this stream.
-async fn ask<T: serde::de::DeserializeOwned>(
-    server: &ServerAccess,
-    verb: &str,
-    stream: &str,
-    service: &str,
-) -> Result<Option<T>, ApiError> {
-    match server.requests.api(&format!("CONSUMER.{verb}.{stream}.{service}{SUFFIX}"), &Value::Null).await {
-        Err(error) if error.err_code() == api::CONSUMER_NOT_FOUND => Ok(None),
-        answer => answer.map(Some),
-    }
 }

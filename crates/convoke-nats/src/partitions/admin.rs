@@ -5,9 +5,6 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use serde::Deserialize;
-use serde_json::json;
-
 use super::assignment::PartitionAssignment;
 use crate::{
     base::{
@@ -150,28 +147,14 @@ impl ConsumerGroups {
 
     /// The consumers of the event stream that are in use, by service and group.
     async fn consumers(&self) -> Result<BTreeMap<(String, String), Vec<ConsumerInfo>>, Error> {
-        #[derive(Deserialize)]
-        struct Page {
-            total: usize,
-            consumers: Option<Vec<ConsumerInfo>>,
-        }
         let verb = format!("CONSUMER.LIST.{}", self.names.stream(StreamSource::Events));
-        let (mut groups, mut offset) = (BTreeMap::<_, Vec<_>>::new(), 0);
-        for _ in 0..PAGES_MAX {
-            let page: Page =
-                self.server.requests.api(&verb, &json!({ "offset": offset })).await.map_err(unreadable)?;
-            let consumers = page.consumers.unwrap_or_default();
-            offset += consumers.len();
-            let is_last = consumers.is_empty() || offset >= page.total;
-            for info in consumers.into_iter().filter(|info| !info.is_retired()) {
-                if let Some((service, group)) =
-                    info.name.split('=').next().and_then(|name| name.split_once("__group__"))
-                {
-                    groups.entry((service.to_owned(), group.to_owned())).or_default().push(info);
-                }
-            }
-            if is_last {
-                break;
+        let all = self.server.requests.list_consumers::<ConsumerInfo>(&verb, PAGES_MAX).await;
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for info in all.map_err(unreadable)?.into_iter().filter(|info| !info.is_retired()) {
+            if let Some((service, group)) =
+                info.name.split('=').next().and_then(|name| name.split_once("__group__"))
+            {
+                groups.entry((service.to_owned(), group.to_owned())).or_default().push(info);
             }
         }
         Ok(groups)

@@ -44,13 +44,13 @@ impl Transport {
         }
         let (names, requests) = (self.names()?, &*self.server.requests);
         let index = EventIndex { requests, names };
-        let state = index.info().await.map_err(unavailable)?;
+        let state = index.info().await.map_err(ApiError::into_unavailable)?;
         let now = self.server.clock.now().unwrap_or_else(SystemTime::now);
         let since = now.checked_sub(age + CLOCK_SKEW_MAX).unwrap_or(SystemTime::UNIX_EPOCH);
         let start = index
             .first_after(since, state.first_kept()..state.state.last_seq + 1)
             .await
-            .map_err(unavailable)?;
+            .map_err(ApiError::into_unavailable)?;
         if start > state.state.last_seq {
             return Ok(Vec::new());
         }
@@ -66,8 +66,10 @@ impl Transport {
             "inactive_threshold": ABANDONED_AFTER.as_secs() * 1_000_000_000,
         });
         let body = json!({"stream_name": stream, "config": config, "action": "create"});
-        let info: ConsumerInfo =
-            requests.api(&format!("CONSUMER.CREATE.{stream}.{name}"), &body).await.map_err(unavailable)?;
+        let info: ConsumerInfo = requests
+            .api(&format!("CONSUMER.CREATE.{stream}.{name}"), &body)
+            .await
+            .map_err(ApiError::into_unavailable)?;
         let wanted = events.iter().map(|event| event.envelope.id()).collect();
         let found = self.scan(&format!("{stream}.{name}"), &info, wanted).await;
         drop(requests.api::<Value>(&format!("CONSUMER.DELETE.{stream}.{name}"), &Value::Null).await); // else it expires
@@ -108,8 +110,4 @@ impl Transport {
         }
         Ok(found)
     }
-}
-
-fn unavailable(error: ApiError) -> TransportError {
-    TransportError::new(TransportErrorKind::Unavailable, error.to_string())
 }

@@ -14,11 +14,11 @@ use futures_util::{StreamExt, TryStreamExt, future::try_join_all, stream};
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
-use super::{consumers, unavailable};
+use super::consumers;
 use crate::{
     base::subjects::{NodeSubjects, StreamSource},
     consumer::ConsumerInfo,
-    jetstream::{declare::parse_time, event_index::EventIndex, stream_reader::StreamReader},
+    jetstream::{api::ApiError, declare::parse_time, event_index::EventIndex, stream_reader::StreamReader},
     jobs::{JobQueue, StoredJobs},
     server::ServerAccess,
 };
@@ -72,7 +72,9 @@ impl<'a> BacklogReader<'a> {
     }
 
     async fn add_jobs(&self, source: StreamSource, backlogs: &mut Backlogs) -> Result<(), TransportError> {
-        let stored = StoredJobs::of(&self.server.requests, self.names, source).await.map_err(unavailable)?;
+        let stored = StoredJobs::of(&self.server.requests, self.names, source)
+            .await
+            .map_err(ApiError::into_unavailable)?;
         let is_wanted =
             |queue: &JobQueue| !self.is_node || self.server.jobs.command_of(&queue.consumer()).is_some();
         let wanted = stored.queues.into_iter().filter(|(queue, _)| is_wanted(queue));
@@ -93,8 +95,9 @@ impl<'a> BacklogReader<'a> {
     }
 
     async fn add_events(&self, backlogs: &mut Backlogs) -> Result<(), TransportError> {
-        let all =
-            consumers(self.server, &self.names.stream(StreamSource::Events)).await.map_err(unavailable)?;
+        let all = consumers(self.server, &self.names.stream(StreamSource::Events))
+            .await
+            .map_err(ApiError::into_unavailable)?;
         let busy: Vec<_> = all.into_iter().filter_map(|info| self.busy(info)).collect();
         let lookups: Vec<_> = busy.iter().map(|consumer| self.by_type(&consumer.info)).collect();
         let found: Vec<_> = stream::iter(lookups).buffered(LOOKUPS_MAX).try_collect().await?;
@@ -152,7 +155,7 @@ impl<'a> BacklogReader<'a> {
     async fn oldest(&self, filters: &[&str], sequence: u64) -> Result<Option<SystemTime>, TransportError> {
         let events = EventIndex { requests: &self.server.requests, names: self.names };
         let firsts = try_join_all(filters.iter().map(|filter| events.next_of(filter, sequence))).await;
-        Ok(firsts.map_err(unavailable)?.into_iter().flatten().map(|(_, stored)| stored).min())
+        Ok(firsts.map_err(ApiError::into_unavailable)?.into_iter().flatten().map(|(_, stored)| stored).min())
     }
 
     /// Counts the events from `sequence` on that match one of the filters, and returns the time of the first.
