@@ -52,11 +52,11 @@ pub(crate) use declaration::declaration;
 use declaration::{CEILING, IN_HAND};
 use in_flight::UnsettledEvents;
 pub(crate) use info::ConsumerInfo;
-pub(crate) use partition::ReadingEnd;
 use read_position::ReadPosition;
 pub(crate) use reader::PositionReader;
 use selection::TypePositions;
 pub(crate) use selection::{GroupRewind, GroupSelection};
+pub(crate) use session::SessionEnd;
 pub(crate) use settling::Settling;
 
 /// Pauses before a consumer that could not be attached is tried again.
@@ -132,11 +132,9 @@ impl EventConsumer {
                     self.server.health.consumer_runs(&self.label());
                     attached.take().map(|attached| attached.send(Ok(())));
                     let why = match session::run(&self, consumer, &mut cursor).await {
-                        session::SessionEnd::Left => return,
-                        session::SessionEnd::Lost(why) => why,
-                        session::SessionEnd::HandedBack | session::SessionEnd::Lacks(_) => {
-                            "an event was nacked".into()
-                        }
+                        SessionEnd::Left => return,
+                        SessionEnd::Lost(why) => why,
+                        SessionEnd::HandedBack | SessionEnd::Lacks(_) => "an event was nacked".into(),
                     };
                     tracing::debug!(consumer = self.name, %why, "the consumer is attached again");
                     self.server.health.consumer_waits(&self.label(), why);

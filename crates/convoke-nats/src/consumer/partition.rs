@@ -15,19 +15,6 @@ const SETTLE_MAX: Duration = Duration::from_millis(500);
 /// Pause between two looks whether the server has heard our acknowledgements.
 const ACKED_PAUSE: Duration = Duration::from_millis(20);
 
-/// The end of a reading.
-#[derive(Debug)]
-pub(crate) enum ReadingEnd {
-    /// The reading was told to end.
-    Over,
-    /// The connection or the consumer is gone, or another node reads it.
-    Lost(String),
-    /// An event was handed back: its later ones must not be handed over before it comes again.
-    HandedBack,
-    /// The next event has this wire name, for which only other members have a handler.
-    Lacks(String),
-}
-
 impl EventConsumer {
     /// Reads until it is told to end, or cannot go on.
     pub(crate) async fn read_range(
@@ -36,7 +23,7 @@ impl EventConsumer {
         generation: u64,
         selection: &GroupSelection,
         cursor: &mut ConsumerCursor,
-    ) -> ReadingEnd {
+    ) -> SessionEnd {
         self.server.health.consumer_waits(label, "it is being set up");
         let mut backoff = ATTACH_BACKOFF;
         let attached = loop {
@@ -48,27 +35,19 @@ impl EventConsumer {
                     self.server.health.consumer_waits(label, error.to_string());
                     tokio::select! {
                         () = tokio::time::sleep(backoff.next_pause()) => {}
-                        () = self.told_to_end() => return ReadingEnd::Over,
+                        () = self.told_to_end() => return SessionEnd::Left,
                     }
                 }
-                Err(error) => return ReadingEnd::Lost(error.to_string()),
+                Err(error) => return SessionEnd::Lost(error.to_string().into()),
             }
         };
         self.server.health.consumer_runs(label);
         cursor.flight.mend();
         let end = session::run(self, attached, cursor).await;
-        match end {
-            SessionEnd::Left => {
-                self.settle_all(cursor).await;
-                ReadingEnd::Over
-            }
-            SessionEnd::Lacks(name) => {
-                self.settle_all(cursor).await;
-                ReadingEnd::Lacks(name)
-            }
-            SessionEnd::Lost(why) => ReadingEnd::Lost(why.into_owned()),
-            SessionEnd::HandedBack => ReadingEnd::HandedBack,
+        if matches!(end, SessionEnd::Left | SessionEnd::Lacks(_)) {
+            self.settle_all(cursor).await;
         }
+        end
     }
 
     /// Makes the consumer of this generation where the one before had come to, and removes that one.

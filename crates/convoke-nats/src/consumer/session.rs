@@ -34,8 +34,8 @@ const LEAVE_MAX: Duration = Duration::from_secs(5);
 const ACK_WAIT_MIN: Duration = Duration::from_millis(20);
 
 /// Why a session ended.
-pub(super) enum SessionEnd {
-    /// The node leaves.
+pub(crate) enum SessionEnd {
+    /// The reader was told to end, for example because the node leaves.
     Left,
     /// The consumer has to attach again.
     Lost(Cow<'static, str>),

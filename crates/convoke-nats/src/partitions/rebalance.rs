@@ -29,7 +29,7 @@ use super::{
 };
 use crate::{
     base::{error::Error, subjects::ConsumerPartitions, task::spawn_owned},
-    consumer::{ConsumerCursor, EventConsumer, GroupSelection, ReadingEnd},
+    consumer::{ConsumerCursor, EventConsumer, GroupSelection, SessionEnd},
     stores::NodeRecords,
 };
 
@@ -111,7 +111,7 @@ struct ReadingReport {
     range: usize,
     generation: u64,
     cursor: ConsumerCursor,
-    ended: ReadingEnd,
+    ended: SessionEnd,
 }
 
 impl PartitionRebalancer {
@@ -264,21 +264,21 @@ impl PartitionRebalancer {
 
     fn reader_ended(&mut self, report: ReadingReport) {
         let ReadingReport { range, generation, cursor, ended } = report;
-        let lacks = if let ReadingEnd::Lacks(name) = &ended { Some(name.clone()) } else { None };
+        let lacks = if let SessionEnd::Lacks(name) = &ended { Some(name.clone()) } else { None };
         self.ranges[range] =
             RangeReader { state: RangeReaderState::Ended { generation, lacks }, cursor: Some(cursor) };
         let why = match ended {
-            ReadingEnd::Over | ReadingEnd::Lacks(_) => return,
-            ReadingEnd::Lost(why) => {
+            SessionEnd::Left | SessionEnd::Lacks(_) => return,
+            SessionEnd::Lost(why) => {
                 self.stale = true; // perhaps it is another node's
                 why
             }
-            ReadingEnd::HandedBack => {
+            SessionEnd::HandedBack => {
                 let members = self.view().members;
                 if members.iter().any(|(member, takes)| *takes && *member != self.members.me) {
                     self.abstains_until = Some(Instant::now() + ABSTAINS);
                 }
-                "an event was nacked".to_owned()
+                "an event was nacked".into()
             }
         };
         if self.again_at <= Instant::now() {

@@ -80,15 +80,6 @@ pub(super) struct RecordBucket {
     declaring: tokio::sync::Mutex<()>,
 }
 
-/// The result of a write.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum PutResult {
-    /// The record is stored, with this revision.
-    Stored(u64),
-    /// The latest revision is not the expected one.
-    Changed,
-}
-
 /// The latest revision of a name.
 #[derive(Debug)]
 pub(super) struct BucketEntry {
@@ -179,7 +170,8 @@ impl RecordBucket {
         subject.strip_prefix(&self.prefix).unwrap_or(subject)
     }
 
-    /// Stores `data` if the latest revision is `expected`; 0: if there is none.
+    /// Stores `data` if the latest revision is `expected`; 0: if there is none. Returns the new revision, or `None` if
+    /// the latest one is another.
     ///
     /// It may be sent several times: who finds that it changed looks whether that was its own write.
     pub(super) async fn put(
@@ -189,7 +181,7 @@ impl RecordBucket {
         expected: u64,
         ttl: Option<Duration>,
         deadline: Instant,
-    ) -> Result<PutResult, StoreError> {
+    ) -> Result<Option<u64>, StoreError> {
         let full = || StoreError::unavailable("too many writes are waiting for acknowledgement");
         let _permit = match self.access.window.try_acquire() {
             Ok(permit) => permit,
@@ -200,10 +192,8 @@ impl RecordBucket {
         };
         let options = WriteOptions { expected: Some(expected), ttl };
         match self.ask::<StoreAck>(self.write_subject(name), Some(options), data, deadline).await {
-            Ok(StoreAck { seq }) => Ok(PutResult::Stored(seq)),
-            Err(AnswerRefusal::Answer(answer)) if answer.err_code == api::WRONG_LAST_SEQUENCE => {
-                Ok(PutResult::Changed)
-            }
+            Ok(StoreAck { seq }) => Ok(Some(seq)),
+            Err(AnswerRefusal::Answer(answer)) if answer.err_code == api::WRONG_LAST_SEQUENCE => Ok(None),
             Err(refusal) => Err(self.failed(refusal)),
         }
     }

@@ -12,7 +12,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     Stores,
-    bucket::PutResult,
     decide::{ClaimStanding, ClaimStep, FoundClaim, owned},
     key,
     record::{StoredClaim, StoredClaimState},
@@ -203,10 +202,7 @@ impl Stores {
         if Instant::now() >= deadline {
             return Err(StoreError::unavailable("too many concurrent writes to the same record"));
         }
-        match self.inner.claims.put(name, record.encode(), expected, Some(ttl), deadline).await? {
-            PutResult::Stored(revision) => Ok(Some(revision)),
-            PutResult::Changed => Ok(None),
-        }
+        self.inner.claims.put(name, record.encode(), expected, Some(ttl), deadline).await
     }
 
     async fn find(&self, name: &str, deadline: Instant) -> Result<FoundClaim, StoreError> {

@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::{
     Stores,
-    bucket::{BucketEntry, PutResult, RecordBucket},
+    bucket::{BucketEntry, RecordBucket},
     key,
 };
 
@@ -106,8 +106,7 @@ impl Stores {
         };
         let (name, deadline) = (key::checkpoint(scope)?, self.deadline());
         let data = written(self.inner.writer, expected, &record);
-        if let PutResult::Stored(revision) = bucket.put(&name, data.clone(), expected, None, deadline).await?
-        {
+        if let Some(revision) = bucket.put(&name, data.clone(), expected, None, deadline).await? {
             return Ok(revision);
         }
         let entry = bucket.last(&name, deadline).await?.ok_or_else(StoreError::conflict)?;
@@ -118,10 +117,7 @@ impl Stores {
             return Err(StoreError::conflict());
         }
         // there is none but what is left of a deleted one
-        match bucket.put(&name, data, entry.revision, None, deadline).await? {
-            PutResult::Stored(revision) => Ok(revision),
-            PutResult::Changed => Err(StoreError::conflict()),
-        }
+        bucket.put(&name, data, entry.revision, None, deadline).await?.ok_or_else(StoreError::conflict)
     }
 }
 

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use tokio::{sync::Semaphore, time::Instant};
 
-use super::bucket::{BucketAccess, BucketEntry, PutResult, RecordBucket};
+use super::bucket::{BucketAccess, BucketEntry, RecordBucket};
 use crate::{
     base::error::Error,
     connection::{ServerConnection, request::RequestInbox},
@@ -60,9 +60,6 @@ impl NodeRecords {
         deadline: Instant,
     ) -> Result<Option<u64>, Error> {
         let put = self.bucket.put(self.bucket.name(subject), content, over, None, deadline).await;
-        Ok(match put.map_err(Error::unavailable)? {
-            PutResult::Stored(revision) => Some(revision),
-            PutResult::Changed => None,
-        })
+        put.map_err(Error::unavailable)
     }
 }
