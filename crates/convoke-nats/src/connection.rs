@@ -12,7 +12,8 @@ pub(crate) mod stall;
 
 use std::{collections::BTreeSet, sync::Arc, sync::Weak, sync::atomic::Ordering, time::Duration};
 
-use async_nats::{Client, Event, ServerError, connection::State, jetstream};
+use async_nats::{Client, Event, ServerError, Subscriber, connection::State, jetstream};
+use bytes::Bytes;
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
@@ -208,6 +209,27 @@ impl ServerConnection {
             }
             state.changed().await.expect("this connection holds the sender");
         }
+    }
+
+    /// Subscribes, and retries for ever. Each attempt may `wait` for room in the client's queue.
+    pub(crate) async fn subscribe(&self, subject: &str, wait: Duration, pause: Duration) -> Subscriber {
+        loop {
+            match tokio::time::timeout(wait, self.client.subscribe(subject.to_owned())).await {
+                Ok(Ok(subscriber)) => return subscriber,
+                _ => tokio::time::sleep(pause).await,
+            }
+        }
+    }
+
+    /// Sends a request that many may answer, and returns the subscription to their replies. `by` limits the sending.
+    pub(crate) async fn ask_all(&self, subject: &str, body: Bytes, by: Instant) -> Result<Subscriber, Error> {
+        let (subject, inbox) = (subject.to_owned(), self.client.new_inbox());
+        let asked = async {
+            let answers = self.client.subscribe(inbox.clone()).await.map_err(Error::unavailable)?;
+            self.client.publish_with_reply(subject, inbox, body).await.map_err(Error::unavailable)?;
+            Ok(answers)
+        };
+        tokio::time::timeout_at(by, asked).await.map_err(Error::unavailable)?
     }
 
     /// Tells each change.

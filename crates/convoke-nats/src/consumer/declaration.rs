@@ -5,7 +5,7 @@ use std::time::Duration;
 use convoke_core::backend::transport::Subscription;
 use serde_json::{Value, json};
 
-use crate::base::config::Config;
+use crate::{base::config::Config, jetstream::declare::nanos};
 
 /// The setting that bounds how often a message is delivered.
 pub(crate) const CEILING: &str = "max_deliver";
@@ -29,7 +29,6 @@ pub(crate) fn declaration(
     in_flight_max: usize,
     config: &Config,
 ) -> Value {
-    let nanos = |duration: Duration| u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX / 2);
     let mut declared = json!({"name": name, "filter_subjects": filters, "replay_policy": "instant"});
     if *subscription == Subscription::View {
         declared["ack_policy"] = "none".into();

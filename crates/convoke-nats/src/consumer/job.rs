@@ -13,6 +13,7 @@ use crate::{
     jetstream::{
         api::{self, ApiError},
         consumer_limits,
+        declare::nanos,
     },
     jobs::{AttachFailure, JobQueue, JobWindow, SERVICE_METADATA},
 };
@@ -109,8 +110,7 @@ impl EventConsumer {
                 self.check_namespace().await.map_err(|error| AttachFailure::Other(error.to_string()))?;
                 let mut config = wanted;
                 config["deliver_policy"] = "all".into();
-                config["inactive_threshold"] =
-                    u64::try_from(UNREAD_MAX.as_nanos()).unwrap_or_default().into();
+                config["inactive_threshold"] = nanos(UNREAD_MAX).into();
                 (config, "create")
             }
         };

@@ -214,7 +214,8 @@ fn nodes_bucket(config: &Config, names: &NodeSubjects) -> Value {
     })
 }
 
-fn nanos(duration: Duration) -> u64 {
+/// A duration as JetStream's API takes it.
+pub(crate) fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX / 2)
 }
 

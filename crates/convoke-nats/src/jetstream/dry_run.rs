@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::api::{self, ApiError};
-use crate::{base::size::MIB, connection::request::RequestInbox};
+use crate::{base::size::MIB, connection::request::RequestInbox, jetstream::declare::nanos};
 
 const NAME: &str = "convoke-dry-run";
 /// The precision of [`storage_left`].
@@ -17,8 +17,7 @@ const STORAGE_STEP: u64 = MIB;
 
 /// Returns the server's limit, as it words it, if it does not allow a duplicate window this long.
 pub(crate) async fn duplicate_window_limit(inbox: &RequestInbox, window: Duration) -> Option<String> {
-    let nanos = u64::try_from(window.as_nanos()).unwrap_or(u64::MAX / 2);
-    rejection(inbox, 1, nanos).await?.duplicate_window_limit().map(str::to_owned)
+    rejection(inbox, 1, nanos(window)).await?.duplicate_window_limit().map(str::to_owned)
 }
 
 /// Returns the storage that the server can still reserve, if that is less than `needed`.

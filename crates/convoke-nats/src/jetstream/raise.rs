@@ -85,15 +85,9 @@ async fn raise(inbox: &RequestInbox, wanted: &Value) -> Result<(), Error> {
 
 /// Finds a running node of formats 2 to 4. Those fail if a setting differs from their own, and report no format.
 pub(crate) async fn older_node(link: &ServerConnection, namespace: &str) -> Result<Option<String>, Error> {
-    let (client, deadline) = (link.client(), Instant::now() + ANSWERS_WAIT);
+    let deadline = Instant::now() + ANSWERS_WAIT;
     let search = async {
-        let inbox = client.new_inbox();
-        let asked = async {
-            let answers = client.subscribe(inbox.clone()).await.map_err(Error::unavailable)?;
-            client.publish_with_reply(PING, inbox, Bytes::new()).await.map_err(Error::unavailable)?;
-            Ok::<_, Error>(answers)
-        };
-        let mut answers = timeout_at(deadline, asked).await.map_err(Error::unavailable)??;
+        let mut answers = link.ask_all(PING, Bytes::new(), deadline).await?;
         while Instant::now() < deadline
             && let Ok(Some(answer)) = timeout_at(deadline, answers.next()).await
             && answer.status.is_none()

@@ -12,7 +12,7 @@ use convoke_core::backend::{backoff::shortened, sync::Mutex, transport::ConsumeS
 use futures_util::StreamExt;
 use tokio::{
     sync::oneshot,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep},
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -85,12 +85,7 @@ impl JobSupervisor {
         let EventConsumer { server, names, .. } = &self.template;
         server.health.consumer_waits(&self.template.name, "it is being set up");
         // Subscribes before the first poll, so that a command is either found by it or announced after it.
-        let notices = loop {
-            match timeout(POLL_EVERY, server.link.client().subscribe(names.job_notices())).await {
-                Ok(Ok(notices)) => break notices,
-                _ => sleep(POLL_EVERY).await,
-            }
-        };
+        let notices = server.link.subscribe(&names.job_notices(), POLL_EVERY, POLL_EVERY).await;
         tokio::select! {
             () = self.listen(notices) => {}
             () = self.poll(started) => {}

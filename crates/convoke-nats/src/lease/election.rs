@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use async_nats::{Message, Subscriber, header::NATS_SEQUENCE};
+use async_nats::{Message, header::NATS_SEQUENCE};
 use bytes::Bytes;
 use convoke_core::{
     backend::format::{NewerFormat, RecordFormat},
@@ -87,7 +87,7 @@ impl LeaseElection {
 
     /// Follows who leads until this node has the lease. `None`: the connection was closed.
     async fn follow(&mut self) -> Option<HeldLease> {
-        let mut news = self.subscribe().await;
+        let mut news = self.server.link.subscribe(&self.names.lease_news(), ANSWER_MAX, PAUSE).await;
         let (mut link, standing) = (self.server.link.watch(), Arc::clone(&self.standing));
         let mut stale = true;
         loop {
@@ -247,14 +247,5 @@ impl LeaseElection {
     /// Several attempts fit into a lease.
     fn answer_max(&self) -> Duration {
         ANSWER_MAX.min(self.ttl / RENEWALS)
-    }
-
-    async fn subscribe(&self) -> Subscriber {
-        loop {
-            match timeout(ANSWER_MAX, self.server.link.client().subscribe(self.names.lease_news())).await {
-                Ok(Ok(news)) => return news,
-                _ => sleep(PAUSE).await,
-            }
-        }
     }
 }

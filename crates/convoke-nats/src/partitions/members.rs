@@ -13,7 +13,7 @@ use convoke_core::backend::{backoff::shortened, sync::Mutex};
 use futures_util::StreamExt;
 use tokio::{
     sync::{Notify, watch},
-    time::{Instant, MissedTickBehavior, interval_at, timeout},
+    time::{Instant, MissedTickBehavior, interval_at},
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -62,12 +62,7 @@ impl GroupMembers {
     }
 
     async fn run(self: Arc<Self>, link: Arc<ServerConnection>) {
-        let mut beats = loop {
-            match timeout(ROOM_WAIT, link.client().subscribe(self.subject.clone())).await {
-                Ok(Ok(beats)) => break beats,
-                _ => tokio::time::sleep(BEAT).await,
-            }
-        };
+        let mut beats = link.subscribe(&self.subject, ROOM_WAIT, BEAT).await;
         self.lock().was_away(Instant::now());
         let mut state = link.watch();
         let mut breaks = state.borrow_and_update().breaks;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::StoresConfig;
-use crate::base::config::Config;
+use crate::{base::config::Config, jetstream::declare::nanos};
 
 /// The time for which a checkpoint outlives its last write.
 const INBOX_AGE: Duration = Duration::from_secs(60 * 24 * 60 * 60);
@@ -17,7 +17,6 @@ const MARKER_AGE: Duration = Duration::from_secs(1);
 /// For claims: each record says how long it is kept.
 pub(super) fn claims(config: &StoresConfig, nats: &Config) -> Value {
     let mut wanted = declaration(config, "CLAIMS", |config| config.claims_bytes_max, nats);
-    wanted["allow_msg_ttl"] = true.into();
     wanted["subject_delete_marker_ttl"] = nanos(MARKER_AGE).into();
     wanted
 }
@@ -25,7 +24,6 @@ pub(super) fn claims(config: &StoresConfig, nats: &Config) -> Value {
 /// For checkpoints: all are kept equally long, unless they are removed.
 pub(super) fn inbox(config: &StoresConfig, nats: &Config) -> Value {
     let mut wanted = declaration(config, "INBOX", |config| config.inbox_bytes_max, nats);
-    wanted["allow_msg_ttl"] = true.into();
     wanted["max_age"] = nanos(INBOX_AGE).into();
     wanted
 }
@@ -33,7 +31,6 @@ pub(super) fn inbox(config: &StoresConfig, nats: &Config) -> Value {
 /// For awaited events.
 pub(super) fn awaited(config: &StoresConfig, nats: &Config) -> Value {
     let mut wanted = declaration(config, "AWAITED", |config| config.awaited_bytes_max, nats);
-    wanted["allow_msg_ttl"] = true.into();
     wanted["max_age"] = nanos(AWAITED_AGE).into();
     wanted
 }
@@ -46,10 +43,6 @@ fn declaration(config: &StoresConfig, what: &str, size: fn(&StoresConfig) -> u64
         "name": format!("KV_{bucket}"), "subjects": [format!("$KV.{bucket}.>")],
         "retention": "limits", "storage": "file", "discard": "new", "num_replicas": nats.copies(),
         "max_bytes": bytes_max, "max_msgs_per_subject": 1, "max_msgs": -1, "max_consumers": -1, "max_age": 0,
-        "allow_rollup_hdrs": true, "deny_delete": true, "allow_direct": true,
+        "allow_rollup_hdrs": true, "deny_delete": true, "allow_direct": true, "allow_msg_ttl": true,
     })
-}
-
-fn nanos(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX / 2)
 }

@@ -28,14 +28,7 @@ pub(crate) async fn gather_answers(
     if !link.is_connected() {
         return Err(Error::unavailable(unreachable(link)));
     }
-    let (client, inbox) = (link.client(), link.client().new_inbox());
-    let asked = async {
-        let answers = client.subscribe(inbox.clone()).await.map_err(Error::unavailable)?;
-        let question = question.to_bytes();
-        client.publish_with_reply(subject, inbox, question).await.map_err(Error::unavailable)?;
-        Ok::<_, Error>(answers)
-    };
-    let mut answers = timeout_at(deadline, asked).await.map_err(Error::unavailable)??;
+    let mut answers = link.ask_all(&subject, question.to_bytes(), deadline).await?;
     let (mut gathered, mut bytes) = (Vec::new(), 0);
     // While answers keep coming, the timeout alone would let them go on.
     while gathered.len() < ANSWERS_MAX
