@@ -35,7 +35,7 @@ impl ServerAccess {
     pub(crate) async fn connect(config: &Config) -> Result<Self, Error> {
         let link = ServerConnection::connect(config).await?;
         let requests = Arc::new(RequestInbox::open(Arc::clone(&link)).await?);
-        let health = Arc::new(TransportVitals::new());
+        let health = Arc::new(TransportVitals::default());
         let publisher = StreamPublisher::new(
             Arc::clone(&link),
             Arc::clone(&requests),

@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 pub(crate) use account::{AccountInfo, examine as of_account, of_consumers};
 pub(crate) use capacity::{BUCKETS, examine as of_capacity};
+pub(crate) use server::version as of_version;
 pub(crate) use stream::of_stream;
 
 use crate::{
@@ -147,11 +148,6 @@ pub(crate) fn of_server(link: &ServerConnection, config: &Config) -> Vec<Finding
     findings.push(server::fsync(config));
     findings.extend(server::duplicate_window(config));
     findings
-}
-
-/// The version alone: what is asked of an old server may not be understood.
-pub(crate) fn of_version(version: &str) -> Finding {
-    server::version(version)
 }
 
 /// Returns `true` if an answer means that there is no JetStream.

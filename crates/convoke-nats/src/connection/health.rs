@@ -21,9 +21,10 @@ use tokio::{
 use crate::{base::error::Error, connection::ServerConnection};
 
 /// The state in which the server was last seen.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum ServerStanding {
     /// Not known yet, or not any more.
+    #[default]
     Unknown,
     /// The streams are there, and the node id is ours.
     Ready,
@@ -35,7 +36,7 @@ pub(crate) enum ServerStanding {
     Failed(String),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct TransportVitals {
     standing: watch::Sender<ServerStanding>,
     recheck: Notify,
@@ -52,18 +53,6 @@ pub(crate) struct TransportVitals {
 }
 
 impl TransportVitals {
-    pub(crate) fn new() -> Self {
-        Self {
-            standing: watch::Sender::new(ServerStanding::Unknown),
-            recheck: Notify::new(),
-            idle_consumers: Mutex::default(),
-            was_up: AtomicBool::new(false),
-            unanswered: AtomicBool::new(false),
-            holds_writes: AtomicBool::new(false),
-            limit_log: LogLimit::default(),
-            newer_records: NewerRecords::default(),
-        }
-    }
     pub(crate) fn watch(&self) -> watch::Receiver<ServerStanding> {
         self.standing.subscribe()
     }

@@ -11,7 +11,7 @@ const VERSION_MIN: [u64; 3] = [2, 12, 3];
 /// A sender repeats what was not confirmed for some ten seconds; with a pause for a server's restart, this is plenty.
 const DUPLICATE_WINDOW_MIN: Duration = Duration::from_secs(30);
 
-pub(super) fn version(version: &str) -> Finding {
+pub(crate) fn version(version: &str) -> Finding {
     if is_new_enough(version) {
         return Finding::fine("nats", format!("version {version}"));
     }
