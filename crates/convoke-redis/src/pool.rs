@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 use std::sync::{
-    Arc, MutexGuard,
+    Arc,
     atomic::{AtomicBool, Ordering},
 };
 use std::time::Duration;
@@ -175,13 +175,13 @@ impl WatchedConnection {
         if self.endpoint.is_pinned() {
             return Ok(false);
         }
-        let mut current = self.current();
+        let mut current = self.line.lock();
         if !self.endpoint.cluster.swap(true, Ordering::Relaxed) {
             let wire = self.endpoint.wire(&self.waiters).map_err(|error| {
                 self.endpoint.cluster.store(false, Ordering::Relaxed);
                 invalid_settings(error)
             })?;
-            let watchdog = current.watchdog().reborn(Instant::now());
+            let watchdog = current.watchdog.lock().reborn(Instant::now());
             *current = Arc::new(ConnectionLine::new(wire, watchdog));
             info!("the Redis server is part of a cluster; using all of its shards");
         }
@@ -215,40 +215,37 @@ impl WatchedConnection {
     }
 
     fn line(&self) -> Arc<ConnectionLine> {
-        let line = Arc::clone(&self.current());
+        let line = Arc::clone(&self.line.lock());
         if !line.wire.is_retired() {
             return line;
         }
         self.replace(&line);
-        Arc::clone(&self.current())
-    }
-
-    fn current(&self) -> MutexGuard<'_, Arc<ConnectionLine>> {
-        self.line.lock()
+        Arc::clone(&self.line.lock())
     }
 
     /// An attempt that began at `began` was given up unanswered.
     fn unanswered(&self, line: &Arc<ConnectionLine>, began: Instant) {
-        if line.watchdog().unanswered(began, Instant::now()) {
+        if line.watchdog.lock().unanswered(began, Instant::now()) {
             self.is_away(&format_args!("{} attempts got no reply", self.watchdog_timeouts));
             self.replace(line);
         }
     }
 
     fn replace_stale(&self, line: &Arc<ConnectionLine>) {
-        if line.watchdog().is_old(Instant::now()) {
+        if line.watchdog.lock().is_old(Instant::now()) {
             warn!("the connection to Redis is unusable; reconnecting");
             self.replace(line);
         }
     }
 
     fn replace(&self, line: &Arc<ConnectionLine>) {
-        let mut current = self.current();
+        let mut current = self.line.lock();
         // Somebody else may have seen it first.
         if Arc::ptr_eq(&current, line) {
             match self.endpoint.wire(&self.waiters) {
                 Ok(wire) => {
-                    *current = Arc::new(ConnectionLine::new(wire, line.watchdog().reborn(Instant::now())))
+                    *current =
+                        Arc::new(ConnectionLine::new(wire, line.watchdog.lock().reborn(Instant::now())))
                 }
                 Err(error) => warn!(%error, "failed to reconnect to Redis"),
             }
@@ -259,10 +256,6 @@ impl WatchedConnection {
 impl ConnectionLine {
     fn new(wire: RedisClient, watchdog: SilenceWatchdog) -> Self {
         Self { wire, watchdog: Mutex::new(watchdog), listening: OnceCell::new() }
-    }
-
-    fn watchdog(&self) -> MutexGuard<'_, SilenceWatchdog> {
-        self.watchdog.lock()
     }
 }
 

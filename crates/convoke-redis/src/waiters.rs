@@ -3,7 +3,7 @@
 use convoke_core::backend::sync::Mutex;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
 use tokio::sync::Notify;
 
@@ -29,7 +29,7 @@ pub(crate) struct RecordWaiter {
 impl RecordWaiters {
     /// `None` when too many wait already.
     pub(crate) fn join(self: &Arc<Self>, record: u64) -> Option<RecordWaiter> {
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         let full = waiting.len() >= WAITERS_MAX;
         let changed = match waiting.entry(record) {
             Entry::Occupied(mut entry) => {
@@ -45,19 +45,15 @@ impl RecordWaiters {
 
     /// Wakes all who wait for the record.
     pub(crate) fn wake(&self, record: u64) {
-        if let Some((changed, _)) = self.lock().get(&record) {
+        if let Some((changed, _)) = self.waiting.lock().get(&record) {
             changed.notify_waiters();
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock()
     }
 }
 
 impl Drop for RecordWaiter {
     fn drop(&mut self) {
-        let mut waiting = self.waiters.lock();
+        let mut waiting = self.waiters.waiting.lock();
         if let Entry::Occupied(mut entry) = waiting.entry(self.record) {
             entry.get_mut().1 -= 1;
             if entry.get().1 == 0 {
@@ -89,9 +85,9 @@ mod tests {
         let waiters = Arc::new(RecordWaiters::default());
         let (first, second) = (waiters.join(1), waiters.join(1));
         drop(first);
-        assert_eq!(waiters.lock().len(), 1);
+        assert_eq!(waiters.waiting.lock().len(), 1);
         drop(second);
-        assert!(waiters.lock().is_empty());
+        assert!(waiters.waiting.lock().is_empty());
     }
 
     #[test]

@@ -1,5 +1,5 @@
 use convoke_core::backend::sync::Mutex;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -94,7 +94,7 @@ impl ConnectionActivity {
     /// Bytes came in: if nothing was under way, a head has begun. The rest of a head is no progress: a client that sends it
     /// byte by byte would never be closed for others.
     pub(super) fn bytes_arrived(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         match state.phase {
             // The first head's time runs from the beginning: silence is no better than half a head.
             ConnectionPhase::New => state.phase = ConnectionPhase::Head,
@@ -110,7 +110,7 @@ impl ConnectionActivity {
     /// A request's head is complete. The connection is busy until the guard, and that of the request's body,
     /// are gone and all is written.
     pub(super) fn request(self: &Arc<Self>) -> OpenRequest {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.unread = false;
         state.phase = ConnectionPhase::Busy;
         state.handling = true;
@@ -121,7 +121,7 @@ impl ConnectionActivity {
 
     /// The client begins or ends to take nothing of what is written.
     pub(super) fn write_stalls(&self, stalls: bool) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         (state.write_stalls, state.progress_at) = (stalls, Instant::now());
         state.tell_if_closing();
     }
@@ -134,25 +134,25 @@ impl ConnectionActivity {
     /// Since when nothing but the client could go on. `None` while a handler runs that does not wait for the rest of its
     /// request, and when the connection ends anyhow.
     pub(super) fn waits_since(&self) -> Option<Instant> {
-        let state = self.lock();
+        let state = self.state.lock();
         (state.waits() && !state.closing && !state.ended).then_some(state.progress_at)
     }
 
     /// Returns `true` if the client has left the connection in the middle of a body.
     pub(super) fn is_in_a_body(&self) -> bool {
-        self.lock().body_waits_for == Some(BodyWaitsFor::Client)
+        self.state.lock().body_waits_for == Some(BodyWaitsFor::Client)
     }
 
     /// Others need the place: the connection ends as soon as no handler runs.
     pub(super) fn close(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.closing = true;
         state.tell();
     }
 
     /// Ready when the connection is to be closed for others.
     pub(super) fn poll_closed(&self, cx: &Context<'_>) -> Poll<()> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.closing && state.waits() {
             return Poll::Ready(());
         }
@@ -165,28 +165,28 @@ impl ConnectionActivity {
 
     /// The connection is no longer served here.
     pub(super) fn end(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         (state.ended, state.waker) = (true, None);
     }
 
     /// Everything that was there to write has been written.
     pub(super) fn flushed(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.completed += std::mem::take(&mut state.unflushed);
         state.rest();
     }
 
     pub(super) fn phase(&self) -> ConnectionPhase {
-        self.lock().phase
+        self.state.lock().phase
     }
 
     pub(super) fn completed(&self) -> usize {
-        self.lock().completed
+        self.state.lock().completed
     }
 
     /// The time at which the connection has been in its phase for too long.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let state = self.lock();
+        let state = self.state.lock();
         match state.phase {
             ConnectionPhase::New | ConnectionPhase::Head => Some(state.since + self.header_timeout),
             ConnectionPhase::Busy => None,
@@ -197,13 +197,8 @@ impl ConnectionActivity {
     /// Returns `true` if the peer may still be sending what nobody will read: a plain close would then reset the
     /// connection and could destroy the answer on its way.
     pub(super) fn peer_may_be_sending(&self) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         state.unread || state.phase == ConnectionPhase::Head
-    }
-
-    fn lock(&self) -> MutexGuard<'_, ActivityState> {
-        // Every change below is complete before anything could panic.
-        self.state.lock()
     }
 }
 
@@ -246,13 +241,13 @@ pub(super) struct OpenRequest(Arc<ConnectionActivity>);
 impl OpenRequest {
     /// Another guard, for the request's body: a handler may read it beyond its own answer.
     pub(super) fn body(&self) -> OpenBody {
-        self.0.lock().open += 1;
+        self.0.state.lock().open += 1;
         OpenBody(Arc::clone(&self.0))
     }
 
     /// The handler has answered; its response may go on for long.
     pub(super) fn answered(&self) {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         state.handling = false;
         state.tell_if_closing();
     }
@@ -260,7 +255,7 @@ impl OpenRequest {
 
 impl Drop for OpenRequest {
     fn drop(&mut self) {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         state.open -= 1;
         // hyper has the last of the response now, and always flushes next.
         state.unflushed += 1;
@@ -274,7 +269,7 @@ pub(super) struct OpenBody(Arc<ConnectionActivity>);
 impl OpenBody {
     /// The body begins or ends to wait, and whether it has made progress since it last did.
     pub(super) fn waits_for(&self, what: Option<BodyWaitsFor>, progress: bool) {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         state.body_waits_for = what;
         if progress {
             state.progress_at = Instant::now();
@@ -284,13 +279,13 @@ impl OpenBody {
 
     /// The body is dropped before its end.
     pub(super) fn left_unread(&self) {
-        self.0.lock().unread = true;
+        self.0.state.lock().unread = true;
     }
 }
 
 impl Drop for OpenBody {
     fn drop(&mut self) {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         state.open -= 1;
         state.body_waits_for = None;
         state.rest();
@@ -303,7 +298,7 @@ impl Drop for OpenBody {
 #[cfg(test)]
 impl ConnectionActivity {
     pub(super) fn is_closing(&self) -> bool {
-        self.lock().closing
+        self.state.lock().closing
     }
 }
 

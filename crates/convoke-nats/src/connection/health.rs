@@ -2,10 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        MutexGuard,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
 };
 
 use convoke_core::backend::{
@@ -117,13 +114,10 @@ impl TransportVitals {
         }
     }
     pub(crate) fn consumer_runs(&self, name: &str) {
-        self.consumers().remove(name);
+        self.idle_consumers.lock().remove(name);
     }
     pub(crate) fn consumer_waits(&self, name: &str, why: impl Into<String>) {
-        self.consumers().insert(name.to_owned(), why.into());
-    }
-    fn consumers(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
-        self.idle_consumers.lock()
+        self.idle_consumers.lock().insert(name.to_owned(), why.into());
     }
 
     pub(crate) fn health(&self, link: &ServerConnection) -> TransportHealth {
@@ -171,7 +165,7 @@ impl TransportVitals {
     }
 
     fn idle_consumer(&self) -> Option<String> {
-        let consumers = self.consumers();
+        let consumers = self.idle_consumers.lock();
         let (name, why) = consumers.first_key_value()?;
         Some(format!("the consumer {name} is not running: {why}"))
     }

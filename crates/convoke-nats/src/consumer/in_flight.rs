@@ -1,9 +1,6 @@
 use std::{
     collections::{BTreeMap, btree_map::Entry},
-    sync::{
-        MutexGuard,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
     time::SystemTime,
 };
 
@@ -43,13 +40,10 @@ struct UnsettledEvent {
 }
 
 impl UnsettledEvents {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, UnsettledEvent>> {
-        self.events.lock()
-    }
     /// Begins an event, and returns `false` when it is in flight already. One that is in flight already was sent again
     /// because its progress was not heard of; the newer subject is the one to acknowledge.
     pub(super) fn begin(&self, sequence: u64, ack: AckSubject) -> bool {
-        match self.lock().entry(sequence) {
+        match self.events.lock().entry(sequence) {
             Entry::Vacant(slot) => {
                 slot.insert(UnsettledEvent { ack, messages: 1, is_ambiguous: false, renew_at: None });
                 true
@@ -66,7 +60,7 @@ impl UnsettledEvents {
     }
     /// Ends an event, and returns the subject that acknowledges it.
     pub(super) fn end(&self, sequence: u64) -> Option<AckSubject> {
-        let ack = match self.lock().entry(sequence) {
+        let ack = match self.events.lock().entry(sequence) {
             Entry::Occupied(mut slot) if slot.get().messages > 1 => {
                 slot.get_mut().messages -= 1;
                 None
@@ -93,18 +87,18 @@ impl UnsettledEvents {
     }
     /// The stream is gone: what is in flight has nothing to acknowledge any more.
     pub(super) fn forget(&self) {
-        self.lock().clear();
+        self.events.lock().clear();
     }
     pub(super) fn len(&self) -> usize {
-        self.lock().len()
+        self.events.lock().len()
     }
     pub(super) fn oldest(&self) -> Option<u64> {
-        self.lock().first_key_value().map(|(sequence, _)| *sequence)
+        self.events.lock().first_key_value().map(|(sequence, _)| *sequence)
     }
     /// Returns the subjects of the events that need a heartbeat now, and notes that they need no other until `renew_at`.
     pub(super) fn due_for_heartbeat(&self, now: Instant, renew_at: Option<Instant>) -> Vec<Subject> {
-        let mut due = Vec::new();
-        for event in self.lock().values_mut().filter(|event| event.renew_at.is_none_or(|at| at <= now)) {
+        let (mut events, mut due) = (self.events.lock(), Vec::new());
+        for event in events.values_mut().filter(|event| event.renew_at.is_none_or(|at| at <= now)) {
             event.renew_at = renew_at;
             due.push(event.ack.subject.clone());
         }

@@ -2,11 +2,7 @@
 //!
 //! A node that is taken for gone and is not loses its ranges for nothing, and no more: see the module above.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, MutexGuard},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use convoke_core::backend::{backoff::shortened, sync::Mutex};
@@ -52,10 +48,6 @@ impl GroupMembers {
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, GroupMembership> {
-        self.membership.lock()
-    }
-
     /// Says and hears for as long as the task is kept.
     pub(crate) fn listen(self: &Arc<Self>, link: Arc<ServerConnection>) -> AbortOnDropHandle<()> {
         spawn_owned(Arc::clone(self).run(link))
@@ -63,7 +55,7 @@ impl GroupMembers {
 
     async fn run(self: Arc<Self>, link: Arc<ServerConnection>) {
         let mut beats = link.subscribe(&self.subject, ROOM_WAIT, BEAT).await;
-        self.lock().was_away(Instant::now());
+        self.membership.lock().was_away(Instant::now());
         let mut state = link.watch();
         let mut breaks = state.borrow_and_update().breaks;
         // nodes that start together do not look at one time whether somebody has to speak
@@ -80,7 +72,7 @@ impl GroupMembers {
                 () = self.beat_now.notified() => self.say(&link),
                 _ = ticks.tick() => {
                     if ticked.elapsed() > 2 * BEAT {
-                        self.lock().was_away(Instant::now()); // this process stood still, and so did its clock for others
+                        self.membership.lock().was_away(Instant::now()); // this process stood still, and so did its clock for others
                     }
                     ticked = Instant::now();
                     self.say(&link);
@@ -92,7 +84,7 @@ impl GroupMembers {
                     }
                     let known = std::mem::replace(&mut breaks, state.borrow_and_update().breaks);
                     if known != breaks || link.is_connected() {
-                        self.lock().was_away(Instant::now()); // what was said meanwhile did not reach us
+                        self.membership.lock().was_away(Instant::now()); // what was said meanwhile did not reach us
                         self.say(&link);
                     }
                 }
@@ -104,20 +96,20 @@ impl GroupMembers {
         if !link.is_connected() {
             return; // it would be said late
         }
-        let Some(beat) = self.lock().beat(Instant::now()) else { return };
+        let Some(beat) = self.membership.lock().beat(Instant::now()) else { return };
         let Ok(beat) = serde_json::to_vec(&beat) else { return };
         drop(post(link.client(), &self.subject.as_str().into(), None, Bytes::from(beat))); // one of many
     }
 
     fn hear(&self, beat: &[u8]) {
         let Ok(beat) = serde_json::from_slice(beat) else { return };
-        if self.lock().hear(beat, Instant::now()) {
+        if self.membership.lock().hear(beat, Instant::now()) {
             self.tell();
         }
     }
 
     fn forget_the_gone(&self) {
-        let gone = self.lock().gone(Instant::now());
+        let gone = self.membership.lock().gone(Instant::now());
         for member in &gone {
             tracing::info!(member, "a node missed its heartbeats; assuming it is down");
         }
@@ -136,14 +128,14 @@ impl GroupMembers {
 
     /// Makes us a member of a group, or changes our part in it.
     pub(super) fn join(&self, group: &str, part: MemberPart) {
-        if self.lock().join(group, part) {
+        if self.membership.lock().join(group, part) {
             self.beat_now.notify_one();
             self.tell();
         }
     }
 
     pub(super) fn leave(&self, group: &str) {
-        self.lock().leave(group);
+        self.membership.lock().leave(group);
         self.beat_now.notify_one();
     }
 
@@ -154,6 +146,6 @@ impl GroupMembers {
         named: &BTreeMap<String, Instant>,
         names_since: Instant,
     ) -> MembersView {
-        self.lock().view(group, named, names_since, Instant::now())
+        self.membership.lock().view(group, named, names_since, Instant::now())
     }
 }

@@ -1,4 +1,4 @@
-use std::{collections::HashMap, sync::MutexGuard, time::Duration};
+use std::{collections::HashMap, time::Duration};
 
 use convoke_core::backend::{
     store::{Claim, ClaimHolder},
@@ -35,7 +35,7 @@ impl HeldClaims {
         let now = Instant::now();
         // a lease beyond all time is swept like one of a day
         let until = now.checked_add(lease).unwrap_or(now + Duration::from_secs(86_400));
-        let mut map = self.lock();
+        let mut map = self.held.lock();
         if map.claims.len() >= HELD_MAX && map.swept.is_none_or(|at| now >= at + SWEEP) {
             map.swept = Some(now);
             map.claims.retain(|_, (_, until)| *until > now);
@@ -47,7 +47,7 @@ impl HeldClaims {
 
     /// Takes what this holder wrote last, if that is remembered.
     pub(super) fn take(&self, name: &str, holder: ClaimHolder) -> Option<FoundClaim> {
-        let mut map = self.lock();
+        let mut map = self.held.lock();
         let ours = matches!(map.claims.get(name)?.0.standing(holder), ClaimStanding::Holds(_));
         // another run on this node may have taken the key over
         if ours { map.claims.remove(name).map(|(found, _)| found) } else { None }
@@ -55,7 +55,7 @@ impl HeldClaims {
 
     /// Keeps a record that this node released, so that its next claim takes one write.
     pub(super) fn keep_released(&self, name: &str, found: FoundClaim) {
-        let released = &mut self.lock().released;
+        let released = &mut self.held.lock().released;
         if released.len() >= RELEASED_MAX {
             released.clear();
         }
@@ -64,12 +64,8 @@ impl HeldClaims {
 
     /// Takes a released record if the claim may replace it. It may be outdated, so it can only serve as the expected revision.
     pub(super) fn take_released(&self, name: &str, claim: &Claim) -> Option<FoundClaim> {
-        let found = self.lock().released.remove(name)?;
+        let found = self.held.lock().released.remove(name)?;
         matches!(found.claim(claim, Duration::ZERO), ClaimStep::Write(_)).then_some(found)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, ClaimMap> {
-        self.held.lock()
     }
 }
 
@@ -101,7 +97,7 @@ mod tests {
         assert_eq!(held.take("later", holder), Some(found(long)));
         assert_eq!(held.take("0", holder), Some(found(long)), "its lease holds");
         assert_eq!(held.take("1", holder), None);
-        assert!(held.lock().claims.is_empty());
+        assert!(held.held.lock().claims.is_empty());
     }
 
     #[tokio::test]

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{HashMap, hash_map::Entry},
-    sync::{Arc, MutexGuard},
+    sync::Arc,
 };
 
 use async_nats::Message;
@@ -53,7 +53,7 @@ impl ClaimWaiters {
 
     /// `None` when too many are listened to already.
     pub(super) fn join(self: &Arc<Self>, subject: String) -> Option<ClaimWaiter> {
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         let full = waiting.len() >= SUBSCRIPTIONS_MAX;
         let listening = match waiting.entry(subject.clone()) {
             Entry::Occupied(entry) => entry.into_mut(),
@@ -68,10 +68,6 @@ impl ClaimWaiters {
         let heard = listening.heard.subscribe();
         let seen = heard.borrow().changes;
         Some(ClaimWaiter { waiters: Arc::clone(self), subject, heard, seen })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, ClaimListener>> {
-        self.waiting.lock()
     }
 }
 
@@ -90,7 +86,7 @@ impl ClaimWaiter {
 
 impl Drop for ClaimWaiter {
     fn drop(&mut self) {
-        let mut waiting = self.waiters.lock();
+        let mut waiting = self.waiters.waiting.lock();
         if let Entry::Occupied(mut entry) = waiting.entry(std::mem::take(&mut self.subject)) {
             entry.get_mut().waiting -= 1;
             if entry.get().waiting == 0 {
@@ -174,7 +170,7 @@ mod tests {
         assert!(waiters.join("one more".into()).is_none());
         assert!(waiters.join("0".into()).is_some(), "one that is listened to already costs nothing");
         drop(all);
-        assert!(waiters.lock().is_empty());
+        assert!(waiters.waiting.lock().is_empty());
         assert!(waiters.join("one more".into()).is_some());
     }
 }

@@ -21,7 +21,7 @@ impl<'a> CallAttempt<'a> {
     /// The server is there, whatever it said.
     pub(super) fn answered(mut self) {
         self.open = false;
-        self.line.watchdog().answered();
+        self.line.watchdog.lock().answered();
     }
 
     /// The connection is known to be broken, and reconnects by itself.

@@ -3,11 +3,7 @@ mod group_commit;
 mod progress;
 mod ranges;
 
-use std::{
-    ops::RangeInclusive,
-    sync::{Arc, MutexGuard},
-    time::Duration,
-};
+use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use tokio::time::{Instant, sleep_until};
@@ -106,7 +102,7 @@ impl NodeCheckpoint {
         if !self.load_once(node).await {
             return false;
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.progress.open(mark);
         !state.needs_resume
     }
@@ -134,11 +130,11 @@ impl NodeCheckpoint {
     }
 
     fn is(&self, stored: StoredRecord) -> bool {
-        self.state().stored == stored
+        self.state.lock().stored == stored
     }
 
     fn adopt(&self, stored: Option<&(Bytes, u64)>, node: &NodeShared) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.stored = StoredRecord::Adopted;
         match state.progress.adopt(&self.scope, stored) {
             Adopted::Newer(newer) => {
@@ -159,7 +155,7 @@ impl NodeCheckpoint {
     /// The point from which the node continues. `None` if there is no checkpoint, or if the node is stopping.
     pub(super) async fn resume_point(&self, node: &NodeShared) -> Option<ResumePoint> {
         self.load_once(node).await.then_some(())?;
-        let mut state = self.state();
+        let mut state = self.state.lock();
         // A store that ends with the node has only the checkpoints that were saved with staged messages.
         let is_reliable = state.is_resumed || node.stores.inbox.outlives_node();
         state.progress.resume_point().filter(|_| is_reliable)
@@ -167,12 +163,12 @@ impl NodeCheckpoint {
 
     /// Returns `true` if events must be handed back, because the store has an older record or one of a newer release.
     pub(super) fn needs_resume(&self) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         state.needs_resume || state.stored == StoredRecord::Newer
     }
 
     pub(super) fn notice(&self, notice: StreamNotice) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match notice {
             StreamNotice::Resumed(point) => {
                 (state.is_resumed, state.needs_resume) = (true, false);
@@ -188,26 +184,26 @@ impl NodeCheckpoint {
 
     /// Returns `true` if the handler is done with the event.
     pub(super) fn contains(&self, mark: StreamMark, handler: &str) -> bool {
-        self.state().progress.contains(mark, handler)
+        self.state.lock().progress.contains(mark, handler)
     }
 
     /// Notes that the handler is done with the event.
     pub(super) fn handler_done(&self, mark: StreamMark, handler: &str) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.progress.handler_done(mark, handler);
         state.changes += 1;
     }
 
     /// Notes that all handlers are done with the event.
     pub(super) fn event_done(&self, mark: StreamMark) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.progress.event_done(mark);
         state.changes += 1;
     }
 
     /// Notes that the stream has nothing for this node at these sequences: without gaps the record stays small.
     pub(super) fn pass_over(&self, epoch: u64, places: RangeInclusive<u64>) {
-        self.state().progress.pass_over(epoch, places);
+        self.state.lock().progress.pass_over(epoch, places);
     }
 
     /// The scope of the checkpoint: the node it belongs to.
@@ -233,7 +229,7 @@ impl NodeCheckpoint {
         }
         {
             // Under one lock, so that no write takes the handler without its rows.
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.rows.extend(rows);
             state.progress.handler_done(mark, handler);
             state.changes += 1;
@@ -272,16 +268,16 @@ impl NodeCheckpoint {
     /// Writes the checkpoint down, also for whoever else waits. `false` when the node stops first, or a newer release
     /// has written the record.
     pub(super) async fn save(&self, node: &NodeShared) -> bool {
-        if !node.stores.inbox.outlives_node() && self.state().rows.is_empty() {
+        if !node.stores.inbox.outlives_node() && self.state.lock().rows.is_empty() {
             return true;
         }
-        let wanted = self.state().changes;
-        while self.state().written < wanted {
+        let wanted = self.state.lock().changes;
+        while self.state.lock().written < wanted {
             if self.is(StoredRecord::Newer) {
                 return false;
             }
             let Some(turn) = self.turns.lock_or_ended().await else { continue };
-            let next_write = self.state().next_write.take();
+            let next_write = self.state.lock().next_write.take();
             if let Some(at) = next_write {
                 sleep_until(at).await;
             }
@@ -317,7 +313,7 @@ impl NodeCheckpoint {
         node: &NodeShared,
     ) -> Result<RecordedUnit, CommitError> {
         let (changes, mut rows, EncodedProgress { bytes, expected }) = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             let with = commit.map(|commit| (commit.mark, commit.handler));
             (state.changes, state.rows.clone(), state.progress.encode(self.ranges_written_min, with))
         };
@@ -364,7 +360,7 @@ impl NodeCheckpoint {
     }
 
     fn note_written(&self, version: u64, (changes, rows): (u64, usize), commit: Option<HandlerCommit<'_>>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.progress.saved(version);
         if let Some(commit) = commit {
             state.progress.handler_done(commit.mark, commit.handler);
@@ -379,11 +375,7 @@ impl NodeCheckpoint {
     fn pace(&self, bytes: usize) {
         let pause = Duration::from_millis(bytes as u64 / WRITTEN_BYTES_PER_MS);
         if pause > WRITE_PAUSE {
-            self.state().next_write = Some(Instant::now() + pause);
+            self.state.lock().next_write = Some(Instant::now() + pause);
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, CheckpointState> {
-        self.state.lock()
     }
 }

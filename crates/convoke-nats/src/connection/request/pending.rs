@@ -2,10 +2,7 @@ use std::{
     collections::{HashMap, VecDeque, hash_map::Entry},
     hash::{BuildHasherDefault, Hasher},
     mem,
-    sync::{
-        MutexGuard,
-        atomic::{AtomicU32, Ordering},
-    },
+    sync::atomic::{AtomicU32, Ordering},
 };
 
 use async_nats::Message;
@@ -77,23 +74,19 @@ impl WaitingCall<'_> {
     /// Gives up; whether it may have been sent.
     pub(super) fn give_up(mut self) -> bool {
         self.answered = true;
-        self.calls.state().waiting.remove(&self.number).is_none_or(|call| call.taken)
+        self.calls.state.lock().waiting.remove(&self.number).is_none_or(|call| call.taken)
     }
 }
 
 impl Drop for WaitingCall<'_> {
     fn drop(&mut self) {
         if !self.answered {
-            self.calls.state().waiting.remove(&self.number);
+            self.calls.state.lock().waiting.remove(&self.number);
         }
     }
 }
 
 impl PendingCalls {
-    fn state(&self) -> MutexGuard<'_, PendingCallsState> {
-        self.state.lock()
-    }
-
     /// A number that no call has which waits now.
     pub(super) fn number(&self) -> u32 {
         self.next.fetch_add(1, Ordering::Relaxed)
@@ -113,7 +106,7 @@ impl PendingCalls {
     ) -> Option<(WaitingCall<'_>, oneshot::Receiver<Answer>)> {
         let (answer, answered) = oneshot::channel();
         let first = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             if !connected() {
                 return None;
             }
@@ -132,7 +125,7 @@ impl PendingCalls {
     }
 
     pub(super) fn waiting(&self) -> usize {
-        self.state().waiting.len()
+        self.state.lock().waiting.len()
     }
 
     /// Returns when a request is there; whether other calls wait too.
@@ -144,7 +137,7 @@ impl PendingCalls {
     /// Exchanges `requests` for the next ones, without those whose calls gave up. `false`: none was there.
     pub(super) fn take(&self, requests: &mut Vec<(u32, OutgoingRequest)>) -> bool {
         requests.clear();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let PendingCallsState { waiting, unsent } = &mut *state;
         let next = unsent.drain(..unsent.len().min(TAKEN_MAX));
         let any = next.len() > 0;
@@ -155,7 +148,7 @@ impl PendingCalls {
 
     /// Takes requests back that were taken and are not sent.
     pub(super) fn put_back(&self, requests: impl DoubleEndedIterator<Item = (u32, OutgoingRequest)>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let PendingCallsState { waiting, unsent } = &mut *state;
         for (number, request) in requests.rev() {
             if let Some(call) = waiting.get_mut(&number) {
@@ -170,7 +163,7 @@ impl PendingCalls {
 
     /// Tells the call what became of it, unless it gave up.
     pub(super) fn answer(&self, number: u32, answer: Answer) {
-        let call = self.state().waiting.remove(&number);
+        let call = self.state.lock().waiting.remove(&number);
         if let Some(call) = call {
             drop(call.answer.send(answer)); // nobody waits any more: it gave up meanwhile
         }
@@ -178,7 +171,7 @@ impl PendingCalls {
 
     /// Hands a reply of a batch to its call, if the batch names the id of the call's request.
     pub(super) fn answer_from_batch(&self, id: CallId, reply: Message) {
-        let call = match self.state().waiting.entry(id.number) {
+        let call = match self.state.lock().waiting.entry(id.number) {
             Entry::Occupied(call) if call.get().message_id == Some(id.message_id) => call.remove(),
             _ => return,
         };
@@ -187,7 +180,7 @@ impl PendingCalls {
 
     /// Returns `true` if a call waits for a handler's reply, as opposed to the server's.
     pub(super) fn awaits_handlers(&self) -> bool {
-        self.state().waiting.values().any(|call| call.message_id.is_some())
+        self.state.lock().waiting.values().any(|call| call.message_id.is_some())
     }
 
     /// Fails the calls in flight, which are lost: each of them sees its sender go. What was not sent yet is told so.
@@ -202,7 +195,7 @@ impl PendingCalls {
     }
 
     fn fail_unless(&self, kept: fn(&PendingCall) -> bool) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         for (number, _) in mem::take(&mut state.unsent) {
             if let Some(call) = state.waiting.remove(&number) {
                 drop(call.answer.send(Err(TransportErrorKind::Unavailable.into())));
@@ -301,7 +294,7 @@ mod tests {
         let _patient = begin(&calls);
         for _ in 0..100 * UNWANTED_MAX {
             drop(begin(&calls));
-            assert!(calls.state().unsent.len() <= UNWANTED_MAX + 6, "twice those that wait, and some");
+            assert!(calls.state.lock().unsent.len() <= UNWANTED_MAX + 6, "twice those that wait, and some");
         }
         assert_eq!(numbers(&taken(&calls)), [0]);
     }
