@@ -33,53 +33,6 @@ impl ServiceParking {
     fn stream(&self) -> StreamReader<'_> {
         StreamReader::new(&self.server.requests, self.names.parked_stream())
     }
-
-    async fn look(&self, place: &ParkingKey, by: Instant) -> Result<ParkingState, TransportError> {
-        let stream = self.stream();
-        if let Some(other) = stream.next(&self.names.park_heads(place), 1, by).await? {
-            let subject = self.names.park_head(place);
-            let own =
-                if *other.message.subject == *subject { None } else { stream.last(&subject, by).await? };
-            let head = own.unwrap_or(other).message;
-            let holder = head.subject.rsplit('.').next().unwrap_or_default().to_owned();
-            return Ok(ParkingState { head: Some(head_id(&head.payload)), holder, first: None });
-        }
-        let Some(first) = stream.next(&self.names.park_wait(place), 1, by).await? else {
-            return Ok(ParkingState::default());
-        };
-        super::check_format(&self.server, &first.message)?;
-        let mut letter = dead_letter_headers::read_parked(&self.names.service, &first.message);
-        // If a part has expired, the message cannot be decoded and becomes a dead letter.
-        large_payload::restore(&self.server.requests, &self.names, &mut letter.message, by).await?;
-        Ok(ParkingState { first: Some((first.sequence, letter)), ..ParkingState::default() })
-    }
-
-    async fn hold(&self, place: &ParkingKey, head: Option<Uuid>, by: Instant) -> Result<(), TransportError> {
-        let subject = self.names.park_head(place);
-        let Some(head) = head else { return self.stream().purge(&subject, by).await };
-        let mut headers = async_nats::HeaderMap::new();
-        headers.insert(ROLLUP, "sub");
-        // an id of its own each time: what was held and let go may be held again
-        let id = Uuid::now_v7().to_string();
-        let text = Bytes::from(head.to_string());
-        self.server.publisher.publish(&subject, &id, headers, text, by).await.map(drop)
-    }
-
-    async fn park(
-        &self,
-        place: &ParkingKey,
-        letter: DeadLetter,
-        by: Instant,
-    ) -> Result<bool, TransportError> {
-        let id = format!("park-{}-{}", self.names.service, letter.identity());
-        let (subject, headers) =
-            (self.names.park_wait(place), |codec| dead_letter_headers::parked_headers(&letter, codec));
-        match self.server.publisher.publish_copy(&subject, &id, &letter.message, headers, by).await {
-            Ok(_) => Ok(true),
-            Err(error) if StreamFull::is_why(&error) => Ok(false),
-            Err(error) => Err(error),
-        }
-    }
 }
 
 impl convoke_core::backend::transport::ParkingStore for ServiceParking {
@@ -88,7 +41,25 @@ impl convoke_core::backend::transport::ParkingStore for ServiceParking {
         place: &'a ParkingKey,
         by: Instant,
     ) -> BoxFuture<'a, Result<ParkingState, TransportError>> {
-        Box::pin(self.look(place, by))
+        Box::pin(async move {
+            let stream = self.stream();
+            if let Some(other) = stream.next(&self.names.park_heads(place), 1, by).await? {
+                let subject = self.names.park_head(place);
+                let own =
+                    if *other.message.subject == *subject { None } else { stream.last(&subject, by).await? };
+                let head = own.unwrap_or(other).message;
+                let holder = head.subject.rsplit('.').next().unwrap_or_default().to_owned();
+                return Ok(ParkingState { head: Some(head_id(&head.payload)), holder, first: None });
+            }
+            let Some(first) = stream.next(&self.names.park_wait(place), 1, by).await? else {
+                return Ok(ParkingState::default());
+            };
+            super::check_format(&self.server, &first.message)?;
+            let mut letter = dead_letter_headers::read_parked(&self.names.service, &first.message);
+            // If a part has expired, the message cannot be decoded and becomes a dead letter.
+            large_payload::restore(&self.server.requests, &self.names, &mut letter.message, by).await?;
+            Ok(ParkingState { first: Some((first.sequence, letter)), ..ParkingState::default() })
+        })
     }
     fn hold<'a>(
         &'a self,
@@ -96,7 +67,16 @@ impl convoke_core::backend::transport::ParkingStore for ServiceParking {
         head: Option<Uuid>,
         by: Instant,
     ) -> BoxFuture<'a, Result<(), TransportError>> {
-        Box::pin(self.hold(place, head, by))
+        Box::pin(async move {
+            let subject = self.names.park_head(place);
+            let Some(head) = head else { return self.stream().purge(&subject, by).await };
+            let mut headers = async_nats::HeaderMap::new();
+            headers.insert(ROLLUP, "sub");
+            // an id of its own each time: what was held and let go may be held again
+            let id = Uuid::now_v7().to_string();
+            let text = Bytes::from(head.to_string());
+            self.server.publisher.publish(&subject, &id, headers, text, by).await.map(drop)
+        })
     }
     fn park<'a>(
         &'a self,
@@ -104,7 +84,16 @@ impl convoke_core::backend::transport::ParkingStore for ServiceParking {
         letter: DeadLetter,
         by: Instant,
     ) -> BoxFuture<'a, Result<bool, TransportError>> {
-        Box::pin(self.park(place, letter, by))
+        Box::pin(async move {
+            let id = format!("park-{}-{}", self.names.service, letter.identity());
+            let (subject, headers) =
+                (self.names.park_wait(place), |codec| dead_letter_headers::parked_headers(&letter, codec));
+            match self.server.publisher.publish_copy(&subject, &id, &letter.message, headers, by).await {
+                Ok(_) => Ok(true),
+                Err(error) if StreamFull::is_why(&error) => Ok(false),
+                Err(error) => Err(error),
+            }
+        })
     }
     fn unpark<'a>(
         &'a self,

@@ -11,6 +11,7 @@ const VERSION_MIN: [u64; 3] = [2, 12, 3];
 /// A sender repeats what was not confirmed for some ten seconds; with a pause for a server's restart, this is plenty.
 const DUPLICATE_WINDOW_MIN: Duration = Duration::from_secs(30);
 
+/// Checks the version alone, because an old server may not understand other requests.
 pub(crate) fn version(version: &str) -> Finding {
     if is_new_enough(version) {
         return Finding::fine("nats", format!("version {version}"));

@@ -6,7 +6,10 @@ use std::{
 
 use async_nats::{Client, HeaderMap, PublishError, Subject, client::PublishErrorKind};
 use bytes::Bytes;
-use convoke_core::backend::transport::{TransportError, TransportErrorKind};
+use convoke_core::backend::{
+    sync::requeue,
+    transport::{TransportError, TransportErrorKind},
+};
 use uuid::Uuid;
 
 use super::pending::PendingCalls;
@@ -50,7 +53,7 @@ pub(super) async fn write(link: Arc<ServerConnection>, calls: Arc<PendingCalls>)
     let mut requests = Vec::new();
     loop {
         if calls.unsent().await {
-            others_first().await;
+            requeue().await; // the tasks that are ready now may have something to send
         }
         while calls.take(&mut requests) {
             let mut rest = requests.drain(..);
@@ -70,20 +73,6 @@ pub(super) async fn write(link: Arc<ServerConnection>, calls: Arc<PendingCalls>)
             }
         }
     }
-}
-
-/// Goes behind the tasks that are ready now, which may have something to send.
-async fn others_first() {
-    let mut waited = false;
-    std::future::poll_fn(|task| {
-        if waited {
-            return Poll::Ready(());
-        }
-        waited = true;
-        task.waker().wake_by_ref(); // in place of `yield_now`, which goes behind those that become ready, too
-        Poll::Pending
-    })
-    .await;
 }
 
 fn poll_once<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
