@@ -102,17 +102,10 @@ impl IdempotencyStore for Stores {
                 "absent" => Ok(ClaimStatus::Absent),
                 "held" | "free" => {
                     let (fence, message_id): (u64, String) = (reply.next()?, reply.next()?);
-                    let message_id =
-                        Uuid::try_parse(&message_id).map_err(|error| unexpected(error.to_string()))?;
+                    let message_id = Uuid::try_parse(&message_id).map_err(unexpected)?;
                     Ok(ClaimStatus::unfinished(message_id, fence, state == "held"))
                 }
-                "replied" | "rejected" => {
-                    let answer: Vec<u8> = reply.next()?;
-                    Ok(ClaimStatus::Done(StoredOutcome {
-                        rejected: state == "rejected",
-                        answer: answer.into(),
-                    }))
-                }
+                "replied" | "rejected" => outcome(&state, reply).map(ClaimStatus::Done),
                 _ => Err(unexpected(state)),
             }
         })
@@ -182,8 +175,8 @@ impl Stores {
         let call = call.text(format_args!("{:032x}", claim.fingerprint));
         let call = call.text(ms(claim.lease)).text(ms(self.inner.abandoned_retention));
         let call = call.text(stale_fence.unwrap_or(0)).replicated_if(has_outcome);
-        let mut reply =
-            ReplyParts::new(self.inner.link.repeated_since(began, RedisOperation::Script(&call)).await?);
+        let reply = self.inner.link.repeated_with(began, Duration::ZERO, RedisOperation::Script(&call));
+        let mut reply = ReplyParts::new(reply.await?);
         let state: String = reply.next()?;
         match &*state {
             "owned" | "owned before" => {
@@ -194,14 +187,10 @@ impl Stores {
                         .set(keys.slot_of_claim(key), RecentFence { fence, requested_at: began });
                 }
                 let message_id: String = reply.next()?;
-                let message_id =
-                    Uuid::try_parse(&message_id).map_err(|error| unexpected(error.to_string()))?;
+                let message_id = Uuid::try_parse(&message_id).map_err(unexpected)?;
                 Ok(Claimed::Owned { fence, message_id, attempt: reply.next()? })
             }
-            "replied" | "rejected" => {
-                let answer: Vec<u8> = reply.next()?;
-                Ok(Claimed::Done(StoredOutcome { rejected: state == "rejected", answer: answer.into() }))
-            }
+            "replied" | "rejected" => outcome(&state, reply).map(Claimed::Done),
             "busy" => Ok(Claimed::Busy { remaining: Duration::from_millis(reply.next()?) }),
             "mismatch" => Ok(Claimed::Mismatch),
             _ => Err(unexpected(state)),
@@ -264,6 +253,11 @@ impl Stores {
     async fn remaining(&self, record: &str) -> Result<Duration, StoreError> {
         self.run(WAIT.call(&[record])).await?.next().map(Duration::from_millis)
     }
+}
+
+/// Reads the rest of a reply whose state is `replied` or `rejected`.
+fn outcome(state: &str, mut reply: ReplyParts) -> Result<StoredOutcome, StoreError> {
+    Ok(StoredOutcome { rejected: state == "rejected", answer: reply.next::<Vec<u8>>()?.into() })
 }
 
 /// Returns `true` if a script replied with a stored outcome, which the caller will be given. A claim need not be

@@ -83,6 +83,6 @@ impl Connection {
         } else {
             self.link.once(operation).await?
         };
-        T::from_redis_value(answer).map_err(|error| unexpected(error.to_string()))
+        T::from_redis_value(answer).map_err(unexpected)
     }
 }

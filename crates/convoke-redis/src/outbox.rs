@@ -307,7 +307,7 @@ fn slot_state(mut reply: ReplyParts) -> Result<SlotState, StoreError> {
     let mut rows = Vec::with_capacity(reply.len() / 3);
     while reply.len() > 0 {
         let (place, id, bytes): (String, String, Vec<u8>) = (reply.next()?, reply.next()?, reply.next()?);
-        let id = Uuid::try_parse(&id).map_err(|error| unexpected(error.to_string()))?;
+        let id = Uuid::try_parse(&id).map_err(unexpected)?;
         rows.push((place, StagedRow { id, bytes: Bytes::from(bytes) }));
     }
     let oldest = u64::try_from(oldest).ok().map(Duration::from_millis);

@@ -112,8 +112,7 @@ impl ServiceOutbox {
         let mut cmd = redis::cmd("XRANGE");
         cmd.arg(self.key(part, slot)).arg(start).arg("+").arg("COUNT").arg(limit);
         let found = self.stores.command(&cmd).await?;
-        let found =
-            StreamRangeReply::from_redis_value(found).map_err(|error| unexpected(error.to_string()))?;
+        let found = StreamRangeReply::from_redis_value(found).map_err(unexpected)?;
         found.ids.into_iter().map(|entry| row(slot, entry)).collect()
     }
 
@@ -121,7 +120,7 @@ impl ServiceOutbox {
         let mut cmd = redis::cmd("XLEN");
         cmd.arg(self.key(part, slot));
         let found = self.stores.command(&cmd).await?;
-        u64::from_redis_value(found).map_err(|error| unexpected(error.to_string()))
+        u64::from_redis_value(found).map_err(unexpected)
     }
 
     fn key(&self, part: OutboxPart, slot: Slot) -> String {
@@ -136,7 +135,7 @@ impl ServiceOutbox {
 fn row(slot: Slot, entry: StreamId) -> Result<WaitingRow, StoreError> {
     let StreamId { id: at, map, .. } = entry;
     let id: String = field(&map, "id")?;
-    let id = Uuid::try_parse(&id).map_err(|error| unexpected(error.to_string()))?;
+    let id = Uuid::try_parse(&id).map_err(unexpected)?;
     let bytes: Vec<u8> = field(&map, "row")?;
     let problem: Option<Vec<u8>> = map.contains_key("problem").then(|| field(&map, "problem")).transpose()?;
     let millis = at.split('-').next().and_then(|millis| millis.parse().ok()).unwrap_or(0);
@@ -151,7 +150,7 @@ fn row(slot: Slot, entry: StreamId) -> Result<WaitingRow, StoreError> {
 
 fn field<T: FromRedisValue>(map: &HashMap<String, Value>, name: &str) -> Result<T, StoreError> {
     let value = map.get(name).cloned().unwrap_or(Value::Nil);
-    T::from_redis_value(value).map_err(|error| unexpected(error.to_string()))
+    T::from_redis_value(value).map_err(unexpected)
 }
 
 fn read_place(place: &str) -> Result<(Slot, &str), StoreError> {

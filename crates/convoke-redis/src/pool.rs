@@ -92,7 +92,7 @@ impl WatchedConnection {
 
     /// Runs an operation that may run several times as well as once, until it is answered or the time is up.
     pub(crate) async fn repeated(&self, operation: RedisOperation<'_>) -> Result<Value, StoreError> {
-        self.repeated_since(Instant::now(), operation).await
+        self.repeated_with(Instant::now(), Duration::ZERO, operation).await
     }
 
     /// Makes one attempt of an operation, for a caller that has another way when it fails.
@@ -100,16 +100,7 @@ impl WatchedConnection {
         self.attempt(operation, Instant::now() + self.attempt_timeout.min(self.command_timeout)).await
     }
 
-    /// Repeats an operation until it is answered, or `command_timeout` has passed since `began`.
-    pub(crate) async fn repeated_since(
-        &self,
-        began: Instant,
-        operation: RedisOperation<'_>,
-    ) -> Result<Value, StoreError> {
-        self.repeated_with(began, Duration::ZERO, operation).await
-    }
-
-    /// Like [`repeated_since`](Self::repeated_since), with `extra` time for a large operation.
+    /// Repeats an operation until it is answered, or `command_timeout` has passed since `began`. A large one gets `extra` time.
     pub(crate) async fn repeated_with(
         &self,
         began: Instant,

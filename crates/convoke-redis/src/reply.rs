@@ -23,10 +23,10 @@ impl ReplyParts {
     /// The next part. What does not fit was not written by us.
     pub(crate) fn next<T: FromRedisValue>(&mut self) -> Result<T, StoreError> {
         let part = self.0.next().ok_or_else(|| unexpected("it ended early"))?;
-        T::from_redis_value(part).map_err(|error| unexpected(error.to_string()))
+        T::from_redis_value(part).map_err(unexpected)
     }
 }
 
-pub(crate) fn unexpected(what: impl Into<String>) -> StoreError {
-    StoreError::refused(format!("unexpected reply from Redis: {}", what.into()))
+pub(crate) fn unexpected(what: impl std::fmt::Display) -> StoreError {
+    StoreError::refused(format!("unexpected reply from Redis: {what}"))
 }

@@ -129,8 +129,7 @@ impl LayoutWatch {
     async fn read(&self) -> Result<(), StoreError> {
         let Self { link, keys, .. } = self;
         let found = link.repeated(RedisOperation::Command(redis::cmd("GET").arg(keys.layout()))).await?;
-        let found =
-            Option::<String>::from_redis_value(found).map_err(|error| unexpected(error.to_string()))?;
+        let found = Option::<String>::from_redis_value(found).map_err(unexpected)?;
         let other = found.and_then(|found| OtherLayout::of(keys, &found));
         *self.seen.lock() = Some(SeenLayout { at: Instant::now(), other });
         Ok(())

@@ -41,7 +41,7 @@ pub(crate) async fn missing(
     let call = probing(&RIGHTS, &keys.layout());
     let answer = link.repeated(RedisOperation::Script(&call)).await;
     let denied = match answer {
-        Ok(answer) => Vec::from_redis_value(answer).map_err(|error| unexpected(error.to_string()))?,
+        Ok(answer) => Vec::from_redis_value(answer).map_err(unexpected)?,
         Err(error) => vec![denied_itself(&error).ok_or(error)?],
     };
     if ON_KEYS.iter().all(|(command, _)| denied.iter().any(|denied| denied == command)) {
