@@ -35,7 +35,7 @@ pub use source::{FromBody, FromQuery, Source};
 
 use observed::ObservedRequest;
 use reply::{ReplyFormat, RouteOutcome};
-use request::{RouteRequest, key_of, path_segment};
+use request::{accepted, idempotency_key, key_of, path_segment};
 
 /// An axum handler that sends a message. Pass it to `post(..)` or `get(..)`.
 ///
@@ -341,13 +341,14 @@ impl<M: Message, F, R: Serialize + 'static> Route<M, F, R> {
     {
         let RequestMediator(mediator) = RequestMediator::of(Mediator::from_ref(&state), request.extensions());
         let caller = self.caller.as_ref().map(|name| name(&request));
-        let asked = RouteRequest::of::<M>(request.headers(), caller.as_deref())?;
-        let limits = mediator.limits();
+        let key = idempotency_key::<M>(request.headers(), caller.as_deref());
+        let key = key.map_err(|refused| Box::new(refused.into_response()))?;
+        let (accepts, limits) = (accepted(request.headers()), mediator.limits());
         let request_key = |given: String, fingerprint| {
             let key = caller.as_deref().map_or_else(|| given.clone(), |caller| key_of(caller, &given));
             RequestKey { key, given, fingerprint }
         };
-        let (message, key) = match asked.key {
+        let (message, key) = match key {
             None => {
                 let generated =
                     (caller.is_some() && Self::enqueues()).then(|| Envelope::default().id().to_string());
@@ -363,7 +364,7 @@ impl<M: Message, F, R: Serialize + 'static> Route<M, F, R> {
             }
         };
         let outcome = (self.dispatch)(&mediator, message, key, self.timeout).await;
-        Ok(outcome.answer(&self.replies, M::NAME, asked.accepts))
+        Ok(outcome.answer(&self.replies, M::NAME, accepts))
     }
 }
 

@@ -1,6 +1,5 @@
 //! What a request's head says about how its message is sent.
 
-use axum::response::{IntoResponse, Response};
 use convoke_core::{
     Executed, Message, MessageKind, backend::transport::Envelope, codec::Codec, wiring::Kind,
 };
@@ -14,21 +13,11 @@ const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// The bytes of a caller's hash that prefix its keys, in hexadecimal.
 const CALLER_HASH_BYTES: usize = 16;
 
-pub(super) struct RouteRequest {
-    /// The key as the client sent it, without quotes.
-    pub(super) key: Option<String>,
-    pub(super) accepts: Codec,
-}
-
-impl RouteRequest {
-    pub(super) fn of<M: Message>(headers: &HeaderMap, caller: Option<&str>) -> Result<Self, Box<Response>> {
-        let key = key::<M>(headers, caller).map_err(|refused| Box::new(refused.into_response()))?;
-        Ok(Self { key, accepts: accepted(headers) })
-    }
-}
-
-/// The key of a command. A query has no effect to repeat, so there it says nothing.
-fn key<M: Message>(headers: &HeaderMap, caller: Option<&str>) -> Result<Option<String>, ProblemDetails> {
+/// The key of a command as the client sent it, without quotes. A query has no effect to repeat, so there it says nothing.
+pub(super) fn idempotency_key<M: Message>(
+    headers: &HeaderMap,
+    caller: Option<&str>,
+) -> Result<Option<String>, ProblemDetails> {
     let mut values = headers.get_all(IDEMPOTENCY_KEY).iter();
     let Some(value) = values.next() else { return Ok(None) };
     if <M::Kind as Kind>::KIND != MessageKind::Command {
