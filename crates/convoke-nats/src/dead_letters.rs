@@ -173,7 +173,7 @@ impl DeadLetters {
                 Some(StatusCode::NOT_FOUND) => return Ok(batch),
                 Some(StatusCode::NO_RESPONDERS) => return Err(self.missing()),
                 Some(status) if status.as_u16() == END_OF_BATCH => {
-                    batch.pending = header(&answer, "Nats-Num-Pending").unwrap_or(0);
+                    batch.pending = wire::number(&answer, "Nats-Num-Pending").unwrap_or(0);
                     return Ok(batch);
                 }
                 Some(status) => {
@@ -252,7 +252,7 @@ impl DeadLetters {
         let (service, name) = rest.split_once('.')?;
         let stored = async_nats::datetime::parse_rfc3339(headers.get("Nats-Time-Stamp")?.as_str()).ok()?;
         let since = Duration::from_nanos(u64::try_from(stored.unix_timestamp_nanos()).ok()?);
-        let number = header(message, "Nats-Sequence")?;
+        let number = wire::number(message, "Nats-Sequence")?;
         Some(dead_letter_headers::read(service, name, number, SystemTime::UNIX_EPOCH + since, message))
     }
 
@@ -272,10 +272,6 @@ fn check_format(server: &ServerAccess, message: &Message) -> Result<(), Transpor
         server.health.newer_records.report(&newer);
         TransportError::new(TransportErrorKind::Unavailable, newer)
     })
-}
-
-fn header(message: &Message, name: &str) -> Option<u64> {
-    message.headers.as_ref()?.get(name)?.as_str().parse().ok()
 }
 
 impl convoke_core::dead_letter::DeadLetters for DeadLetters {

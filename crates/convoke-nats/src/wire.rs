@@ -21,7 +21,7 @@ mod origin;
 pub(crate) mod reply_batch;
 pub(crate) mod token;
 
-use async_nats::{HeaderMap, Message, Subject};
+use async_nats::{HeaderMap, Message, Subject, header::IntoHeaderName};
 use convoke_core::{
     backend::{format::NewerFormat, trace::limit_tracestate, transport::Envelope},
     codec::Codec,
@@ -54,6 +54,11 @@ pub(crate) fn request_headers(envelope: &Envelope, codec: Codec) -> Option<Heade
         && envelope.traceparent.is_none()
         && envelope.headers.is_empty();
     if plain { content_type(codec) } else { Some(headers(envelope, codec)) }
+}
+
+/// Reads a header that holds a number, such as those that the server adds.
+pub(crate) fn number(message: &Message, name: impl IntoHeaderName) -> Option<u64> {
+    message.headers.as_ref()?.get(name)?.as_str().parse().ok()
 }
 
 /// Only what tells the codec.

@@ -169,8 +169,7 @@ impl PositionReader {
         };
         match status {
             StatusCode::IDLE_HEARTBEAT => {
-                let header = message.headers.as_ref().and_then(|headers| headers.get("Nats-Last-Consumer"));
-                if let Some(number) = header.and_then(|number| number.as_str().parse().ok()) {
+                if let Some(number) = wire::number(&message, "Nats-Last-Consumer") {
                     self.expect_delivered(number)?;
                 }
             }

@@ -56,8 +56,11 @@ impl EventIndex<'_> {
             time: String,
         }
         let verb = format!("STREAM.MSG.GET.{}", self.names.stream(StreamSource::Events));
-        let found = self.requests.api_if_exists(&verb, query, &api::NO_SUCH_MESSAGE).await?;
-        Ok(found.and_then(|Found { message }| Some((message.seq, parse_time(&message.time)?))))
+        match self.requests.api(&verb, query).await {
+            Ok(Found { message }) => Ok(parse_time(&message.time).map(|stored| (message.seq, stored))),
+            Err(error) if api::NO_SUCH_MESSAGE.contains(&error.err_code()) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// The first of these sequence numbers from which on all events were stored after `time`, or the end of the range.

@@ -101,8 +101,8 @@ async fn consumers_of(
 ) -> Result<Vec<ServiceConsumer>, ApiError> {
     let (name, mut consumers) = (format!("{service}{SUFFIX}"), Vec::new());
     for source in JOB_SOURCES {
-        consumers
-            .extend(server.requests.find_consumer::<ServiceConsumer>(&names.stream(source), &name).await?);
+        let found = server.requests.find_consumer::<ServiceConsumer>(&names.stream(source), &name).await?;
+        consumers.extend(found);
     }
     Ok(consumers)
 }

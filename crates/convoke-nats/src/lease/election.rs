@@ -21,6 +21,7 @@ use crate::{
     connection::health::{self, ServerStanding},
     server::ServerAccess,
     stores::NodeRecords,
+    wire,
 };
 
 const FORMAT: RecordFormat = RecordFormat::new("lease", 1);
@@ -206,8 +207,7 @@ impl LeaseElection {
 
     /// The server tells what it stored.
     fn hear(&mut self, told: &Message) {
-        let sequence = told.headers.as_ref().and_then(|headers| headers.get(NATS_SEQUENCE));
-        let revision = sequence.and_then(|sequence| sequence.as_str().parse().ok()).unwrap_or(0);
+        let revision = wire::number(told, NATS_SEQUENCE).unwrap_or(0);
         if Some(revision) > self.seen.revision {
             self.see(revision, &told.payload);
         }

@@ -31,6 +31,7 @@ use crate::{
     base::{error::Error, subjects::ConsumerPartitions, task::spawn_owned},
     consumer::{ConsumerCursor, EventConsumer, GroupSelection, SessionEnd},
     stores::NodeRecords,
+    wire,
 };
 
 /// The interval at which it looks whether all is as it should be, beside the times when it hears of a change.
@@ -349,8 +350,7 @@ impl PartitionRebalancer {
 
     /// The server tells what it stored.
     fn hear(&mut self, told: &Message) {
-        let sequence = told.headers.as_ref().and_then(|headers| headers.get(NATS_SEQUENCE));
-        let revision = sequence.and_then(|sequence| sequence.as_str().parse().ok()).unwrap_or(0);
+        let revision = wire::number(told, NATS_SEQUENCE).unwrap_or(0);
         if self.known.as_ref().map(|(known, _)| *known).or(self.newer).is_none_or(|known| known < revision) {
             self.learn(Some((revision, &*told.payload)));
         }
