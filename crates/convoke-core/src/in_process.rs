@@ -29,7 +29,7 @@ use crate::{
         parking::ParkingStore,
         report::{Backlogs, NodeAnswer, NodeInspector, NodeQuestion},
         transport::{
-            Capability, Consume, ConsumeSpec, DelayedCommand, DelayedPage, EventRange, EventReader, Incoming,
+            Cancellation, Capability, Consume, ConsumeSpec, DelayedPage, EventRange, EventReader, Incoming,
             LeaveReport, NodeIdentity, Outgoing, Receipt, Response, Serve, ServeSpec, Settled, Transport,
             TransportError, TransportErrorKind, TransportHealth,
         },
@@ -237,12 +237,18 @@ impl Transport for InProcess {
         Box::pin(std::future::ready(Ok(page)))
     }
 
-    fn find_delayed(
+    fn enqueue_copy(
         &self,
-        id: Uuid,
+        job: u128,
+        message: Outgoing,
+        due: SystemTime,
         _: Instant,
-    ) -> BoxFuture<'_, Result<Option<DelayedCommand>, TransportError>> {
-        Box::pin(async move { Ok(self.bus.scheduled.lock().find(&id).cloned()) })
+    ) -> BoxFuture<'_, Result<Receipt, TransportError>> {
+        Box::pin(async move { self.bus.schedule(message, due, Some(job)) })
+    }
+
+    fn cancel_copies(&self, id: Uuid, _: Instant) -> BoxFuture<'_, Result<Cancellation, TransportError>> {
+        Box::pin(async move { Ok(self.bus.cancel_copies(id)) })
     }
 
     fn publish(
@@ -287,10 +293,8 @@ impl Transport for InProcess {
         _: Instant,
     ) -> BoxFuture<'_, Result<Receipt, TransportError>> {
         Box::pin(async move {
-            let after =
-                due.and_then(|due| due.duration_since(SystemTime::now()).ok()).filter(|d| !d.is_zero());
-            match due.zip(after) {
-                Some((due, after)) => self.bus.schedule(message, due, after),
+            match due {
+                Some(due) => self.bus.schedule(message, due, None),
                 None => self.bus.enqueue(message),
             }
         })

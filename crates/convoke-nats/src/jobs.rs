@@ -3,6 +3,7 @@
 //! A consumer is named after its command, not after a service, and its filter never changes. Only nodes that have the
 //! handler pull from it. Most commands are never enqueued, so a consumer is created when it is first needed.
 
+mod copies;
 mod notice;
 mod queue;
 mod rivals;
@@ -22,6 +23,7 @@ use crate::{
     base::subjects::{NodeSubjects, StreamSource},
     connection::ServerConnection,
 };
+pub(crate) use copies::CopyMarkers;
 use notice::JobNotice;
 pub(crate) use notice::announce_replay;
 pub(crate) use queue::{JOB_SOURCES, JobQueue, StoredJobs, is_command_consumer};

@@ -35,6 +35,7 @@
 //! | `<ns>.replay.<service>.<whom>.<name>` | `<NS>_REPLAY` | Replayed dead letters |
 //! | `<ns>.park.head.<service>.<whom>.<key>.<handler>` | `<NS>_PARKED` | The dead letter that blocks a key |
 //! | `<ns>.park.wait.<service>.<whom>.<key>` | `<NS>_PARKED` | The messages parked behind it |
+//! | `<ns>.park.copy.__jobs.<job>.<id>.<due>` | `<NS>_PARKED` | Markers of the delayed commands that have an idempotency key |
 //! | `$JS.EVENT.ADVISORY.CONSUMER..` | `<NS>_MAX_DELIVER` | The server's advisories for messages that reached the delivery limit |
 //! | `<ns>.node.<node>.ping` | | A liveness check for one node |
 //! | `$SRV.*`, `$SRV.*.<service>`, `$SRV.*.<service>.<node>` | | NATS service discovery. Every node replies. |

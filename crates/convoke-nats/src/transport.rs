@@ -24,7 +24,7 @@ use convoke_core::{
         pairing::BrokerPairing,
         sync::Mutex,
         transport::{
-            Capability, Consume, ConsumeSpec, DelayedCommand, DelayedPage, EventRange, EventReader,
+            Cancellation, Capability, Consume, ConsumeSpec, DelayedPage, EventRange, EventReader,
             LeaveReport, NodeIdentity, Outgoing, Receipt, Response, Serve, ServeSpec, TransportError,
             TransportErrorKind, TransportHealth,
         },
@@ -393,17 +393,26 @@ impl convoke_core::backend::transport::Transport for Transport {
         due: Option<SystemTime>,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Receipt, TransportError>> {
-        Box::pin(self.store_job(message, due, deadline))
+        Box::pin(self.store_job(message, due, None, deadline))
     }
     fn cancel(&self, id: Uuid, deadline: Instant) -> BoxFuture<'_, Result<bool, TransportError>> {
         Box::pin(self.cancel_job(id, deadline))
     }
-    fn find_delayed(
+    fn enqueue_copy(
+        &self,
+        job: u128,
+        message: Outgoing,
+        due: SystemTime,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Receipt, TransportError>> {
+        Box::pin(self.store_job(message, Some(due), Some(job), deadline))
+    }
+    fn cancel_copies(
         &self,
         id: Uuid,
         deadline: Instant,
-    ) -> BoxFuture<'_, Result<Option<DelayedCommand>, TransportError>> {
-        Box::pin(self.find_job(id, deadline))
+    ) -> BoxFuture<'_, Result<Cancellation, TransportError>> {
+        Box::pin(self.cancel_job_copies(id, deadline))
     }
     fn broker_time(&self) -> Option<SystemTime> {
         self.server.clock.now()

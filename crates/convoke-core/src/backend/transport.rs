@@ -40,7 +40,7 @@ pub use crate::{
 };
 pub use catch_up::CatchUpRounds;
 pub use consume::{Consume, ConsumeSpec, Settled, Subscription};
-pub use delayed::{DelayedCommand, DelayedPage};
+pub use delayed::{Cancellation, DelayedCommand, DelayedPage};
 pub use error::{TransportError, TransportErrorKind};
 pub use message::{Incoming, Outgoing, Receipt};
 pub use partition::{PARTITION_UNKEYED, PARTITIONS, partition_of};
@@ -181,16 +181,32 @@ pub trait Transport: Any + Send + Sync {
         let text = "this transport cannot list delayed commands";
         Box::pin(std::future::ready(Err(TransportError::new(TransportErrorKind::Refused, text))))
     }
-    /// Returns the enqueued command with this ID, if it is not due yet.
-    ///
-    /// With the default, which finds none, [`Mediator::cancel`](crate::Mediator::cancel) removes only one copy of a job.
-    fn find_delayed(
+    /// Like [`enqueue`](Self::enqueue), for a delayed command that has an idempotency key. All copies of a job have the same
+    /// `job`. The receipt also reports a duplicate if an earlier copy is still delayed. The default ignores `job`.
+    fn enqueue_copy(
+        &self,
+        job: u128,
+        message: Outgoing,
+        due: SystemTime,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Receipt, TransportError>> {
+        let _ = job;
+        self.enqueue(message, Some(due), deadline)
+    }
+    /// Like [`cancel`](Self::cancel), but also removes the job's other delayed [copies](Self::enqueue_copy). The default
+    /// removes only the one with this ID.
+    fn cancel_copies(
         &self,
         id: Uuid,
         deadline: Instant,
-    ) -> BoxFuture<'_, Result<Option<DelayedCommand>, TransportError>> {
-        let _ = (id, deadline);
-        Box::pin(std::future::ready(Ok(None)))
+    ) -> BoxFuture<'_, Result<Cancellation, TransportError>> {
+        Box::pin(async move {
+            Ok(if self.cancel(id, deadline).await? {
+                Cancellation::Removed(None)
+            } else {
+                Cancellation::Missed
+            })
+        })
     }
     /// Returns the time on the clock that decides when a command is due, without waiting. Delays, waits and schedules are
     /// measured on it. The default, `None`, means that this process's clock agrees with it.

@@ -5,7 +5,7 @@ use std::{
         Arc, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::{SystemTime, UNIX_EPOCH},
 };
 
 use rustc_hash::FxBuildHasher;
@@ -30,7 +30,8 @@ use crate::{
     backend::{
         report::NodeInspector,
         transport::{
-            LeaveReport, NodeIdentity, Outgoing, Receipt, Serve, TransportError, TransportErrorKind,
+            Cancellation, LeaveReport, NodeIdentity, Outgoing, Receipt, Serve, TransportError,
+            TransportErrorKind,
         },
     },
     base::{sharded::ShardedCopies, sync::Mutex},
@@ -322,8 +323,11 @@ impl BusHub {
         self: &Arc<Self>,
         message: Outgoing,
         due: SystemTime,
-        after: Duration,
+        job: Option<u128>,
     ) -> Result<Receipt, TransportError> {
+        let Some(after) = due.duration_since(SystemTime::now()).ok().filter(|after| !after.is_zero()) else {
+            return self.enqueue(message);
+        };
         let id = message.envelope.id();
         let mut scheduled = self.scheduled.lock();
         if scheduled.contains_key(&id) {
@@ -337,12 +341,14 @@ impl BusHub {
             let mut scheduled = bus.scheduled.lock();
             // A cancellation can come too late to abort this task.
             if scheduled.remove(&id).is_some() {
-                bus.jobs.push(message);
+                if bus.jobs.push(message).duplicate {
+                    scheduled.forget_copy(id);
+                }
                 bus.stored.notify_waiters();
             }
         });
         scheduled.insert(name, envelope, due, waiting.abort_handle());
-        Ok(Receipt { sequence: 0, duplicate: false })
+        Ok(Receipt { sequence: 0, duplicate: job.is_some_and(|job| scheduled.add_copy(job, id)) })
     }
 
     pub(super) fn has_scheduled(&self) -> bool {
@@ -351,10 +357,23 @@ impl BusHub {
 
     /// Takes a job back that is not due yet, and returns `false` when there is none.
     pub(super) fn cancel(&self, id: Uuid) -> bool {
-        let Some((name, waiting)) = self.scheduled.lock().remove(&id) else { return false };
+        let mut scheduled = self.scheduled.lock();
+        let Some((name, waiting)) = scheduled.remove(&id) else { return false };
+        scheduled.forget_copy(id);
         waiting.abort();
         self.jobs.release(name);
         true
+    }
+
+    pub(super) fn cancel_copies(&self, id: Uuid) -> Cancellation {
+        let scheduled = self.scheduled.lock();
+        let Some(command) = scheduled.find(&id).cloned() else { return Cancellation::Missed };
+        let copies: Vec<_> = scheduled.other_copies(id).chain([id]).collect();
+        drop(scheduled);
+        match copies.into_iter().filter(|copy| !self.cancel(*copy)).count() {
+            0 => Cancellation::Removed(Some(Box::new(command))),
+            _ => Cancellation::Missed,
+        }
     }
 
     /// The message as the bus keeps it.

@@ -1,6 +1,6 @@
 //! The commands that wait for their time.
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     ops::Bound,
     time::SystemTime,
 };
@@ -19,6 +19,9 @@ pub(super) struct DelayedJobs {
     timers: HashMap<Uuid, (u64, &'static str, AbortHandle)>,
     by_position: BTreeMap<u64, DelayedCommand>,
     last: u64,
+    /// The copies of each job that has an idempotency key, until they are cancelled or settled.
+    copies: BTreeSet<(u128, Uuid)>,
+    job_of_copy: HashMap<Uuid, u128>,
 }
 
 impl DelayedJobs {
@@ -38,6 +41,25 @@ impl DelayedJobs {
         let (position, name, timer) = self.timers.remove(id)?;
         self.by_position.remove(&position);
         Some((name, timer))
+    }
+
+    /// Returns `true` if another copy of the job is delayed.
+    pub(super) fn add_copy(&mut self, job: u128, id: Uuid) -> bool {
+        self.copies.insert((job, id));
+        self.job_of_copy.insert(id, job);
+        self.other_copies(id).any(|copy| self.contains_key(&copy))
+    }
+
+    pub(super) fn forget_copy(&mut self, id: Uuid) {
+        if let Some(job) = self.job_of_copy.remove(&id) {
+            self.copies.remove(&(job, id));
+        }
+    }
+
+    pub(super) fn other_copies(&self, id: Uuid) -> impl Iterator<Item = Uuid> {
+        let all =
+            self.job_of_copy.get(&id).map(|&job| self.copies.range((job, Uuid::nil())..=(job, Uuid::max())));
+        all.into_iter().flatten().map(|(_, copy)| *copy).filter(move |copy| *copy != id)
     }
 
     pub(super) fn find(&self, id: &Uuid) -> Option<&DelayedCommand> {

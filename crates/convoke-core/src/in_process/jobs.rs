@@ -170,10 +170,12 @@ impl JobReader {
 
     fn hand_over(&self, name: &'static str, sequence: u64, underway: [PendingItem; 2]) {
         let (_, job) = self.bus.jobs.log.get(sequence).expect("a command is kept until it is settled");
+        let copy = job.1.envelope.id();
         let delivery = deliver(&self.bus, &self.membership, &self.consume, sequence, job);
         let (bus, in_flight, id) = (self.bus.clone(), self.in_flight.clone(), self.id);
         tokio::spawn(async move {
             if delivery.await == Some(Settled::Done) {
+                bus.scheduled.lock().forget_copy(copy);
                 bus.jobs.log.remove(sequence);
                 bus.jobs.release(name);
             } else {

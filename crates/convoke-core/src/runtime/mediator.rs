@@ -141,12 +141,11 @@ impl Mediator {
     /// Returns `false` if the ID does not exist, or if the command or one of its copies is already due or has started.
     ///
     /// # Errors
-    /// Returns `Unavailable` or `TimedOut` if the broker does not respond within `request_timeout`. A command with a key
-    /// needs the store too.
+    /// Returns `Unavailable` or `TimedOut` if the broker does not respond within `request_timeout`.
     pub async fn cancel(&self, id: Uuid) -> Result<bool, SendError<Never>> {
         let deadline = self.deadline(Instant::now(), self.node.config.request_timeout);
         let cancelled = tokio::time::timeout_at(deadline, self.node.cancel_delayed(id, deadline)).await;
-        cancelled.unwrap_or(Err(DeliveryError::TimedOut)).map_err(SendError::from)
+        Ok(cancelled.map_err(|_| DeliveryError::TimedOut)?.map_err(DeliveryError::from)?)
     }
 
     /// Sends many commands, up to 64 concurrently, and returns their outcomes in the same order.

@@ -1,7 +1,6 @@
 //! Inspecting and cancelling enqueued commands.
 mod cancellation;
 mod dead;
-mod delayed_copies;
 mod error;
 mod keyed;
 pub(super) mod record;

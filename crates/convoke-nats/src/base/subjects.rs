@@ -222,6 +222,11 @@ impl NodeSubjects {
     pub(crate) fn schedule(&self, id: Uuid) -> String {
         format!("{}.sched.{id}", self.namespace)
     }
+    /// The start of the subjects that list the delayed copies of a job. Nodes sweep the parked stream by service, and no
+    /// service has `__` in its name.
+    pub(crate) fn job_copies(&self, job: u128) -> String {
+        format!("{}.park.copy.__jobs.{job:032x}", self.namespace)
+    }
     /// The record that claims the node id.
     pub(crate) fn node_record(&self) -> String {
         format!("$KV.{}.{}", self.nodes_bucket(), self.node)

@@ -2,13 +2,12 @@
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use async_nats::datetime;
-use convoke_core::backend::transport::{
-    DelayedCommand, Outgoing, Receipt, TransportError, TransportErrorKind,
-};
+use convoke_core::backend::transport::{Cancellation, Outgoing, Receipt, TransportError, TransportErrorKind};
+use futures_util::future::try_join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
@@ -23,6 +22,7 @@ use crate::{
         api::{self, ApiError},
         stream_reader::StreamReader,
     },
+    jobs::CopyMarkers,
     wire,
 };
 
@@ -30,6 +30,10 @@ const SCHEDULE: &str = "Nats-Schedule";
 const SCHEDULE_TARGET: &str = "Nats-Schedule-Target";
 /// The allowance for a command's subject and headers when its size is estimated.
 const OVERHEAD_BYTES: u64 = 4096;
+/// The copies of a job that are cancelled concurrently.
+const CANCELS_MAX: usize = 16;
+/// A copy may be due this long before its marker says so, because that time is rounded up and clocks differ.
+const DUE_MARGIN: Duration = Duration::from_secs(2);
 
 /// Counts a delayed command's bytes until the server has replied.
 struct UnconfirmedBytes<'a> {
@@ -48,6 +52,7 @@ impl Transport {
         &self,
         message: Outgoing,
         due: Option<SystemTime>,
+        job: Option<u128>,
         deadline: Instant,
     ) -> Result<Receipt, TransportError> {
         let (codec, payload) = encode(&message)?;
@@ -57,7 +62,8 @@ impl Transport {
         };
         let mut headers = wire::headers(&message.envelope, codec);
         let id = message.envelope.id();
-        let due = due.filter(|due| *due > self.server.clock.now().unwrap_or_else(SystemTime::now));
+        let now = self.server.clock.now().unwrap_or_else(SystemTime::now);
+        let due = due.filter(|due| *due > now);
         let (subject, _unconfirmed) = match due {
             None => (at(StreamSource::Jobs)?, None),
             Some(due) => {
@@ -66,9 +72,17 @@ impl Transport {
                 (names.schedule(id), Some(self.room_for(payload.len(), deadline).await?))
             }
         };
+        let mut has_copy = false;
+        if let Some((job, due)) = job.zip(due) {
+            let markers = CopyMarkers::new(&self.server, names, job);
+            let added = Box::pin(markers.add(id, &mut headers, (now, due), deadline)).await;
+            has_copy = added.map_err(|error| self.unread(error))?;
+        }
         let source = if due.is_some() { StreamSource::Due } else { StreamSource::Jobs };
         self.server.jobs.announce(&self.server.link, names, source, message.name);
-        self.server.publisher.publish(&subject, &id.to_string(), headers, payload, deadline).await
+        let receipt =
+            self.server.publisher.publish(&subject, &id.to_string(), headers, payload, deadline).await?;
+        Ok(Receipt { duplicate: receipt.duplicate || has_copy, ..receipt })
     }
 
     pub(super) async fn cancel_job(&self, id: Uuid, deadline: Instant) -> Result<bool, TransportError> {
@@ -87,19 +101,49 @@ impl Transport {
         }
     }
 
-    pub(super) async fn find_job(
+    pub(super) async fn cancel_job_copies(
         &self,
         id: Uuid,
-        deadline: Instant,
-    ) -> Result<Option<DelayedCommand>, TransportError> {
+        by: Instant,
+    ) -> Result<Cancellation, TransportError> {
         let names = self.names()?;
-        self.writable(deadline).await?;
+        self.writable(by).await?;
         let stream = StreamReader::new(&self.server.requests, names.stream(StreamSource::Due));
-        let stored = stream
-            .last(&names.schedule(id), deadline)
-            .await
-            .map_err(|error| self.unanswered(ApiError::Transport(error)))?;
-        Ok(stored.and_then(|stored| delayed::command(names, &stored)))
+        let stored = stream.last(&names.schedule(id), by).await.map_err(|error| self.unread(error))?;
+        let Some(stored) = stored else { return Ok(Cancellation::Missed) };
+        let (command, mut is_due) = (delayed::command(names, &stored), false);
+        let markers = CopyMarkers::of(&self.server, names, &stored.message);
+        if let Some((markers, command)) = markers.as_ref().zip(command.as_ref()) {
+            let (_, others) = markers.others(id, by).await.map_err(|error| self.unread(error))?;
+            for some in others.chunks(CANCELS_MAX) {
+                let cancels = some.iter().map(|(copy, _)| self.cancel_copy(*copy, Some(markers), by));
+                let removed = try_join_all(cancels).await?;
+                let soon = self.server.clock.now().unwrap_or_else(SystemTime::now) + DUE_MARGIN;
+                is_due |= some.iter().zip(removed).any(|((_, due), is_removed)| !is_removed && *due <= soon);
+            }
+            if is_due {
+                // An earlier release leaves the marker of a copy that it has handled. An empty queue shows that.
+                let queue = names.commands(StreamSource::Due, None, &command.name);
+                is_due = stream.next(&queue, 1, by).await.map_err(|error| self.unread(error))?.is_some();
+            }
+        }
+        // This copy goes last, so that the call can be repeated after an error.
+        let is_in_time = self.cancel_copy(id, markers.as_ref(), by).await? && !is_due;
+        Ok(if is_in_time { Cancellation::Removed(command.map(Box::new)) } else { Cancellation::Missed })
+    }
+
+    /// A copy that is not found keeps its marker, because it may be due or about to be stored.
+    async fn cancel_copy(
+        &self,
+        id: Uuid,
+        markers: Option<&CopyMarkers>,
+        by: Instant,
+    ) -> Result<bool, TransportError> {
+        let is_removed = self.cancel_job(id, by).await?;
+        if let Some(markers) = markers.filter(|_| is_removed) {
+            markers.remove(id).await;
+        }
+        Ok(is_removed)
     }
 
     /// The server has no limit that would refuse a schedule, so we count first.
@@ -152,6 +196,10 @@ impl Transport {
             return Err(unavailable(full));
         }
         Ok(own)
+    }
+
+    fn unread(&self, error: TransportError) -> TransportError {
+        self.unanswered(ApiError::Transport(error))
     }
 
     fn unanswered(&self, error: ApiError) -> TransportError {

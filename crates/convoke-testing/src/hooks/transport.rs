@@ -8,9 +8,9 @@ use convoke_core::{
     backend::{
         pairing::BrokerPairing,
         transport::{
-            Capability, Consume, ConsumeSpec, DelayedPage, EventRange, EventReader, LeaveReport,
-            NodeIdentity, Outgoing, ParkingStore, Receipt, Response, Serve, ServeSpec, Transport,
-            TransportError, TransportHealth,
+            Cancellation, Capability, Consume, ConsumeSpec, DelayedPage, EventRange, EventReader,
+            LeaveReport, NodeIdentity, Outgoing, ParkingStore, Receipt, Response, Serve, ServeSpec,
+            Transport, TransportError, TransportHealth,
         },
     },
     dead_letter::{DeadLetter, DeadLetters},
@@ -86,12 +86,13 @@ impl<H: Hooks> Transport for Hooked<dyn Transport, H> {
     fn delayed(&self, after: u64, limit: usize, deadline: Instant) -> Call<'_, DelayedPage> {
         self.inner.delayed(after, limit, deadline)
     }
-    fn find_delayed(
-        &self,
-        id: Uuid,
-        deadline: Instant,
-    ) -> Call<'_, Option<convoke_core::backend::transport::DelayedCommand>> {
-        self.inner.find_delayed(id, deadline)
+    fn enqueue_copy(&self, job: u128, message: Outgoing, due: SystemTime, by: Instant) -> Call<'_, Receipt> {
+        Box::pin(
+            self.hooks.enqueue(Box::pin(async move { self.inner.enqueue_copy(job, message, due, by).await })),
+        )
+    }
+    fn cancel_copies(&self, id: Uuid, deadline: Instant) -> Call<'_, Cancellation> {
+        self.inner.cancel_copies(id, deadline)
     }
     fn broker_time(&self) -> Option<SystemTime> {
         self.inner.broker_time()

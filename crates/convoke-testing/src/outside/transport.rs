@@ -9,9 +9,9 @@ use convoke_core::{
     backend::{
         pairing::BrokerPairing,
         transport::{
-            Capability, Consume, ConsumeSpec, DelayedPage, EventRange, EventReader, LeaveReport,
-            NodeIdentity, Outgoing, ParkingStore, Receipt, Response, Serve, ServeSpec, Subscription,
-            Transport, TransportError, TransportHealth,
+            Cancellation, Capability, Consume, ConsumeSpec, DelayedPage, EventRange, EventReader,
+            LeaveReport, NodeIdentity, Outgoing, ParkingStore, Receipt, Response, Serve, ServeSpec,
+            Subscription, Transport, TransportError, TransportHealth,
         },
     },
     dead_letter::{DeadLetter, DeadLetters},
@@ -52,10 +52,14 @@ impl OutsideTransport {
         &self,
         message: Outgoing,
         due: Option<SystemTime>,
+        job: Option<u128>,
         by: Instant,
     ) -> Result<Receipt, TransportError> {
         let stored = Stored::of(&message);
-        let receipt = self.inner.enqueue(message, due, by).await?;
+        let receipt = match job.zip(due) {
+            Some((job, due)) => self.inner.enqueue_copy(job, message, due, by).await?,
+            None => self.inner.enqueue(message, due, by).await?,
+        };
         self.life.add(Effect::Enqueued(stored));
         Ok(receipt)
     }
@@ -93,7 +97,7 @@ impl Transport for OutsideTransport {
     ) -> BoxFuture<'_, Result<Receipt, TransportError>> {
         self.remember_partition(&message);
         let name = format!("enqueue {}", message.name);
-        Box::pin(self.life.try_call(name, Some(by), self.enqueue_outside(message, due, by)))
+        Box::pin(self.life.try_call(name, Some(by), self.enqueue_outside(message, due, None, by)))
     }
     fn cancel(&self, id: Uuid, by: Instant) -> BoxFuture<'_, Result<bool, TransportError>> {
         Box::pin(self.life.try_call("cancel", Some(by), self.inner.cancel(id, by)))
@@ -147,12 +151,19 @@ impl Transport for OutsideTransport {
     ) -> BoxFuture<'_, Result<DelayedPage, TransportError>> {
         self.inner.delayed(after, limit, deadline)
     }
-    fn find_delayed(
+    fn enqueue_copy(
         &self,
-        id: Uuid,
-        deadline: Instant,
-    ) -> BoxFuture<'_, Result<Option<convoke_core::backend::transport::DelayedCommand>, TransportError>> {
-        self.inner.find_delayed(id, deadline)
+        job: u128,
+        message: Outgoing,
+        due: SystemTime,
+        by: Instant,
+    ) -> BoxFuture<'_, Result<Receipt, TransportError>> {
+        self.remember_partition(&message);
+        let name = format!("enqueue {}", message.name);
+        Box::pin(self.life.try_call(name, Some(by), self.enqueue_outside(message, Some(due), Some(job), by)))
+    }
+    fn cancel_copies(&self, id: Uuid, by: Instant) -> BoxFuture<'_, Result<Cancellation, TransportError>> {
+        Box::pin(self.life.try_call("cancel", Some(by), self.inner.cancel_copies(id, by)))
     }
     fn broker_time(&self) -> Option<SystemTime> {
         self.inner.broker_time()

@@ -2,7 +2,7 @@
 use std::{
     sync::{
         Arc, Mutex,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -13,9 +13,10 @@ use convoke::{
     backend::{
         outbox::{OutboxCommit, OutboxStore, RelaySettings, SplitCommit},
         store::StoreError,
+        transport::Transport,
     },
     handler,
-    in_process::InProcessStores,
+    in_process::{InProcess, InProcessStores},
     job::{JobErrorKind, JobState},
     wiring::kind,
 };
@@ -24,7 +25,11 @@ use convoke_testing::{
     hooks::{Call, Hooks, hooked_stores},
 };
 use serde::{Deserialize, Serialize};
-use tokio::{sync::Semaphore, time::sleep};
+use tokio::{
+    sync::Semaphore,
+    task::JoinSet,
+    time::{Instant, sleep},
+};
 
 const SOON: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_hours(1);
@@ -79,6 +84,7 @@ async fn work(Task { what }: Task, cx: &Context, State(desk): State<Desk>) -> Ou
         "block" => desk.gate.acquire().await.unwrap().forget(),
         "postpone" => return Err(Failure::later(Duration::from_secs(30))),
         "retry" => return Err(Failure::later(Duration::from_secs(5))),
+        "fail" => return Err(Failure::poison("no paper")),
         "export" => return Ok("x".repeat(300_000)),
         "stage" => {
             return Ok(cx.enqueue_after(HOUR, task("remind")).idempotency_key("staged").id().to_string());
@@ -102,8 +108,12 @@ struct Office {
 
 impl Office {
     async fn open(backends: impl FnOnce(App) -> App) -> Self {
+        Self::without_handler(|app| backends(app.function(work))).await
+    }
+
+    async fn without_handler(backends: impl FnOnce(App) -> App) -> Self {
         let desk = Desk { begun: Arc::default(), gate: Arc::new(Semaphore::new(0)) };
-        let app = App::new("office").tenant("tenant").state(desk.clone()).function(work).awaits::<Signed>();
+        let app = App::new("office").tenant("tenant").state(desk.clone()).awaits::<Signed>();
         let node = backends(app).start().await.unwrap();
         node.ready(SOON).await.unwrap();
         Self { acme: node.mediator().with_header("tenant", "acme"), node, desk }
@@ -191,6 +201,38 @@ impl Office {
         assert!(late.duplicate && !self.acme.cancel(late.id).await.unwrap(), "the job has run");
     }
 
+    async fn remind(&self, what: &str, delay: Duration) -> convoke::Enqueued {
+        self.acme.enqueue(task(what)).idempotency_key(what).after(delay).await.unwrap()
+    }
+
+    async fn cancels_concurrent_copies(&self) {
+        let enqueue = |acme: Mediator| async move {
+            acme.enqueue(task("storm")).idempotency_key("storm").after(HOUR).await.unwrap()
+        };
+        let copies = (0..20).map(|_| enqueue(self.acme.clone())).collect::<JoinSet<_>>().join_all().await;
+        assert_eq!(copies.iter().filter(|copy| !copy.duplicate).count(), 1);
+        assert!(self.acme.cancel(copies[7].id).await.unwrap());
+        for copy in copies {
+            assert!(!self.acme.cancel(copy.id).await.unwrap(), "a copy was left");
+        }
+    }
+
+    /// Dead-letters a job and stops. `client` has no handler, so a later copy stays due.
+    async fn leaves_a_due_copy_to(self, client: &Self, broker: &dyn Transport) {
+        self.start("fail", "GaveUp").await;
+        self.node.stop().await;
+        let late = client.remind("fail", HOUR).await;
+        assert!(client.acme.cancel(late.id).await.unwrap(), "no other copy can run");
+
+        client.remind("fail", Duration::from_secs(3)).await;
+        let late = client.remind("fail", HOUR).await;
+        eventually_within(SOON, "one copy is due", async || {
+            broker.delayed(0, 100, Instant::now() + SOON).await.unwrap().commands.len() == 1
+        })
+        .await;
+        assert!(!client.acme.cancel(late.id).await.unwrap(), "the due copy will run");
+    }
+
     async fn rejects_another_payload(&self) {
         self.start("csv", "Done").await;
         let other = self.acme.enqueue(task("pdf")).idempotency_key("csv").await;
@@ -246,6 +288,43 @@ async fn only_an_event_from_before_the_cancellation_ends_a_wait() {
 #[tokio::test(start_paused = true)]
 async fn cancelling_a_delayed_job_removes_every_copy_with_its_key() {
     Office::in_process().await.cancels_every_delayed_copy().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_of_concurrent_copies_is_new_and_cancelling_removes_all() {
+    Office::in_process().await.cancels_concurrent_copies().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn cancelling_returns_false_if_a_copy_of_a_dead_lettered_job_is_due() {
+    let (bus, stores) = (InProcess::new(), Stores::with_outbox(InProcessStores::default()));
+    let on_bus = |app: App| app.transport(bus.another_node()).stores(stores.clone());
+    let client = Office::without_handler(|app| on_bus(app.node("client"))).await;
+    Office::open(on_bus).await.leaves_a_due_copy_to(&client, &bus).await;
+}
+
+/// Fails every call while it is set.
+#[derive(Default)]
+struct StoreOutage(AtomicBool);
+
+impl Hooks for StoreOutage {
+    async fn store<T: Send>(&self, call: Call<'_, T>) -> Result<T, StoreError> {
+        if self.0.load(Ordering::Relaxed) { Err(StoreError::unavailable("it is down")) } else { call.await }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn delayed_copies_are_listed_and_cancelled_while_the_store_is_down() {
+    let outage = Arc::new(StoreOutage::default());
+    let stores = hooked_stores(Stores::with_outbox(InProcessStores::default()), outage.clone());
+    let office = Office::open(|app| app.stores(stores)).await;
+    let first = office.remind("remind", HOUR).await;
+    outage.0.store(true, Ordering::Relaxed);
+    assert!(office.remind("remind", HOUR).await.duplicate);
+    assert!(office.acme.cancel(first.id).await.unwrap());
+    outage.0.store(false, Ordering::Relaxed);
+    sleep(2 * HOUR).await;
+    assert_eq!(office.runs("remind"), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -316,15 +395,36 @@ async fn a_job_that_starts_immediately_reads_no_record() {
     assert_eq!(hooks.0.load(Ordering::Relaxed), before);
 }
 
+#[tokio::test(start_paused = true)]
+async fn relaying_a_staged_delayed_job_reads_no_record() {
+    let hooks = Arc::new(RecordReads::default());
+    let stores = hooked_stores(Stores::with_outbox(InProcessStores::default()), hooks.clone());
+    let office = Office::open(|app| app.stores(stores)).await;
+    let before = hooks.0.load(Ordering::Relaxed);
+    let id = office.acme.send(task("stage")).await.unwrap().parse().unwrap();
+    eventually_within(SOON, "it is relayed", async || office.acme.cancel(id).await.unwrap()).await;
+    assert_eq!(hooks.0.load(Ordering::Relaxed), before);
+}
+
+#[derive(Default)]
+struct RecordReads(AtomicUsize);
+
+impl Hooks for RecordReads {
+    async fn load<T: Send>(&self, call: Call<'_, T>) -> Result<T, StoreError> {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        call.await
+    }
+}
+
 #[cfg(all(unix, feature = "nats", feature = "redis", feature = "postgres", feature = "sqlite"))]
 mod on_servers {
     use convoke::{
         BoxFuture,
-        backend::transport::{Consume, ConsumeSpec, Incoming, Settled, Subscription},
+        backend::transport::{Consume, ConsumeSpec, Incoming, NodeIdentity, Settled, Subscription},
         nats, redis,
         sql::{
-            self,
-            sqlx::{PgPool, SqlitePool},
+            self, Tx,
+            sqlx::{PgPool, Sqlite, SqlitePool},
         },
     };
     use convoke_testing::{
@@ -339,6 +439,7 @@ mod on_servers {
             self.cancels_a_job_that_waits_for_a_slot().await;
             self.orders_events_and_cancellations().await;
             self.cancels_every_delayed_copy().await;
+            self.cancels_concurrent_copies().await;
             self.rejects_another_payload().await;
             self.reports_a_large_reply().await;
             self.reports_unreadable_jobs().await;
@@ -376,13 +477,87 @@ mod on_servers {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn the_answers_about_jobs_are_true_on_sqlite() {
+        let (_folder, stores) = sqlite_stores().await;
+        let office = Office::open(|app| app.stores(stores)).await;
+        office.answers_truly().await;
+    }
+
+    async fn sqlite_stores() -> (tempfile::TempDir, sql::Stores<Sqlite>) {
         let folder = tempfile::tempdir().unwrap();
         let url = format!("sqlite://{}/office.db?mode=rwc", folder.path().display());
         let pool = SqlitePool::connect(&url).await.unwrap();
         sql::Stores::migrate(&pool).await.unwrap();
-        let stores = sql::Stores::connect(&pool).await.unwrap();
-        let office = Office::open(|app| app.stores(stores)).await;
-        office.answers_truly().await;
+        (folder, sql::Stores::connect(&pool).await.unwrap())
+    }
+
+    #[handler]
+    async fn revoke(_: Task, cx: &Context, _tx: Tx<Sqlite>) -> Outcome<Task> {
+        let mediator = cx.mediator();
+        let first = mediator.enqueue(task("remind")).idempotency_key("k").after(HOUR).await?;
+        let second = mediator.enqueue(task("remind")).idempotency_key("k").after(HOUR).await?;
+        let cancelled = [mediator.cancel(second.id).await?, mediator.cancel(first.id).await?];
+        Ok(format!("duplicate: {}, cancelled: {cancelled:?}", second.duplicate))
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_handler_that_holds_the_sqlite_writer_enqueues_and_cancels_delayed_copies() {
+        let (_folder, stores) = sqlite_stores().await;
+        let office =
+            Office::without_handler(|app| app.state(stores.clone()).stores(stores).function(revoke)).await;
+        assert_eq!(
+            office.acme.send(task("revoke")).await.unwrap(),
+            "duplicate: true, cancelled: [true, false]"
+        );
+    }
+
+    /// A client whose `cancel` purges one subject, as that of release 0.1.2 does.
+    async fn plain_client(server: &NatsServer) -> nats::Transport {
+        let client = nats::Transport::connect(server.url()).await.unwrap();
+        let (service, node) = ("plain".into(), "plain".into());
+        client.open(&NodeIdentity { namespace: "convoke".into(), service, node }).await.unwrap();
+        client
+    }
+
+    async fn on_nats(server: &NatsServer) -> impl FnOnce(App) -> App + use<> {
+        let transport = nats::Transport::connect(server.url()).await.unwrap();
+        |app: App| app.stores(transport.stores()).transport(transport)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn cancelling_returns_false_if_a_copy_of_a_dead_lettered_job_is_due_on_nats() {
+        let Some(server) = NatsServer::start_or_skip("a due copy").await else { return };
+        let (worker, backends) = (Office::open(on_nats(&server).await).await, on_nats(&server).await);
+        let client = Office::without_handler(|app| backends(app.node("client"))).await;
+        worker.leaves_a_due_copy_to(&client, &plain_client(&server).await).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_marker_of_a_copy_is_removed_with_it_and_takes_no_place_of_a_delayed_job() {
+        let Some(server) = NatsServer::start_or_skip("markers").await else { return };
+        let config = nats::Config::new(server.url()).jobs(|jobs| jobs.scheduled_max = 3);
+        let transport = nats::Transport::connect_with(config).await.unwrap();
+        let office = Office::open(|app| app.stores(transport.stores()).transport(transport)).await;
+        let client = nats::async_nats::connect(server.url()).await.unwrap();
+        let parked = nats::async_nats::jetstream::new(client).get_stream("CONVOKE_PARKED").await.unwrap();
+        let markers = async || parked.get_info().await.unwrap().state.messages;
+
+        let first = office.remind("cancelled", HOUR).await;
+        office.remind("cancelled", HOUR).await;
+        assert_eq!(markers().await, 2);
+        office.remind("handled", Duration::from_secs(2)).await;
+        assert!(office.acme.cancel(first.id).await.unwrap());
+        office.reaches("handled", "Done").await;
+        eventually_within(SOON, "no marker is left", async || markers().await == 0).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_release_that_knows_no_markers_cancels_a_copy_by_its_id() {
+        let Some(server) = NatsServer::start_or_skip("markers").await else { return };
+        let office = Office::open(on_nats(&server).await).await;
+        let first = office.remind("remind", HOUR).await;
+        assert!(plain_client(&server).await.cancel(first.id, Instant::now() + SOON).await.unwrap());
+        let second = office.remind("remind", HOUR).await;
+        assert!(office.acme.cancel(second.id).await.unwrap(), "the leftover marker counts as a due copy");
     }
 
     /// Never settles a job, like a node that crashes.

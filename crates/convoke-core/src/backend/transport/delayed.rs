@@ -29,6 +29,16 @@ pub struct DelayedCommand {
     pub due: SystemTime,
 }
 
+/// The result of [`Transport::cancel_copies`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Cancellation {
+    /// No delayed command has the ID, or another copy of its job is due and not settled.
+    Missed,
+    /// The broker holds no copy any more. It has the removed command, if the transport can report it.
+    Removed(Option<Box<DelayedCommand>>),
+}
+
 impl DelayedPage {
     /// Creates a page.
     pub fn new(commands: Vec<DelayedCommand>, next: Option<u64>) -> Self {

@@ -4,30 +4,25 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use futures_util::future::try_join_all;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 use uuid::Uuid;
 
-use super::{
-    JobState, claimed_state,
-    delayed_copies::{DelayedCopies, JobName},
-};
+use super::{JobState, claimed_state};
 use crate::{
     BoxError,
     backend::{
         store::{Claim, ClaimHolder, ClaimKey, Claimed, StoreError, StoredOutcome},
-        transport::{Outgoing, Receipt, TransportError},
+        transport::{Cancellation, Outgoing, Receipt, TransportError},
     },
     base::log_limit::LogLimit,
-    message::error::DeliveryError,
     runtime::{node::NodeInner, shared::NodeShared},
 };
 
-/// The longest time that an enqueue waits for a store. It needs only the broker, so it then goes on without.
+/// The longest time that `enqueue` and `cancel` wait for a store. They need only the broker, so they then go on without.
 const LOOKUP_MAX: Duration = Duration::from_secs(1);
 
-/// Jobs that were enqueued without their store.
+/// Jobs that were enqueued or cancelled without their store.
 static UNCHECKED: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
 
 /// What the store knows of the key of a job that is about to be enqueued.
@@ -50,18 +45,11 @@ impl NodeShared {
         due: Option<SystemTime>,
         deadline: Instant,
     ) -> Result<Receipt, TransportError> {
-        let mut has_copy = false;
-        if let Some((due, name)) = due.zip(JobName::of(self, job.name, &job.envelope)) {
-            let listed = async {
-                let (id, mut copies) = (job.envelope.id(), DelayedCopies::load(self, name).await?);
-                copies.add(id, due).await?;
-                let others = copies.others(id);
-                Ok(!copies.pending(&others[others.len().saturating_sub(1)..], deadline).await?.is_empty())
-            };
-            has_copy = Box::pin(unless_unavailable(job.name, deadline, listed)).await;
-        }
-        let receipt = self.transport.enqueue(job, due, deadline).await?;
-        Ok(Receipt { duplicate: receipt.duplicate || has_copy, ..receipt })
+        let Some((due, key)) = due.zip(job.envelope.idempotency_key.as_deref()) else {
+            return self.transport.enqueue(job, due, deadline).await;
+        };
+        let name = [job.name, self.tenant_of(&job.envelope).unwrap_or_default(), key].join(" ");
+        self.transport.enqueue_copy(xxhash_rust::xxh3::xxh3_128(name.as_bytes()), job, due, deadline).await
     }
 }
 
@@ -114,27 +102,18 @@ impl NodeInner {
 
     /// Removes a delayed job with all its delayed copies. Returns `false` if there is none, or if another copy is due or has
     /// started.
-    pub(crate) async fn cancel_delayed(&self, id: Uuid, deadline: Instant) -> Result<bool, DeliveryError> {
-        let found = self.transport.find_delayed(id, deadline).await?;
-        let keyed = found.as_ref().and_then(|job| Some((job, JobName::of(self, &job.name, &job.envelope)?)));
-        let Some((job, name)) = keyed else { return Ok(self.transport.cancel(id, deadline).await?) };
-        let unavailable =
-            |error| DeliveryError::Unavailable(format!("{}: {error}", self.stores.idempotency.name()));
-        let mut copies = DelayedCopies::load(self, name).await.map_err(unavailable)?;
-        let others = copies.others(id);
-        let mut pending = copies.pending(&others, deadline).await?;
-        let removed = try_join_all(pending.iter().map(|copy| self.transport.cancel(*copy, deadline))).await?;
-        let is_due = removed.contains(&false)
-            || others.iter().any(|(copy, is_due)| *is_due && !pending.contains(copy));
-        let state = self.job_state(&job.name, &self.claim_key(&job.name, &job.envelope)).await;
-        let is_in_time = match state.map_err(unavailable)? {
-            JobState::Unknown => !is_due,
-            state => matches!(state, JobState::GaveUp { .. }),
+    pub(crate) async fn cancel_delayed(&self, id: Uuid, deadline: Instant) -> Result<bool, TransportError> {
+        let job = match self.transport.cancel_copies(id, deadline).await? {
+            Cancellation::Missed => return Ok(false),
+            Cancellation::Removed(Some(job)) if job.envelope.idempotency_key.is_some() => job,
+            Cancellation::Removed(_) => return Ok(true),
         };
-        pending.push(id);
-        copies.remove(&pending).await.map_err(unavailable)?;
-        // This copy goes last, so that the call can be repeated after an error.
-        Ok(self.transport.cancel(id, deadline).await? && is_in_time)
+        // Read last, because a copy leaves the broker only after its state is stored.
+        let has_started = async {
+            let state = self.job_state(&job.name, &self.claim_key(&job.name, &job.envelope)).await?;
+            Ok(!matches!(state, JobState::Unknown | JobState::GaveUp { .. }))
+        };
+        Ok(!Box::pin(unless_unavailable(&job.name, deadline, has_started)).await)
     }
 
     async fn job_state(&self, command: &str, key: &ClaimKey) -> Result<JobState<StoredOutcome>, StoreError> {
@@ -151,7 +130,7 @@ async fn unless_unavailable<T: Default>(
     let within = LOOKUP_MAX.min(deadline.saturating_duration_since(Instant::now()) / 2);
     timeout(within, lookup).await.unwrap_or_else(|late| Err(late.into())).unwrap_or_else(|error| {
         if let Some(jobs) = UNCHECKED.count() {
-            warn!(command, jobs, %error, "failed to look up the key of a job; enqueueing it as a new one");
+            warn!(command, jobs, %error, "failed to look up the key of a job; assuming that the job has not started");
         }
         T::default()
     })

@@ -32,6 +32,7 @@ use crate::{
         in_flight::AckSubject,
     },
     dead_letters::ReplayDelivery,
+    jobs::CopyMarkers,
     wire::{self, dead_letter_headers},
 };
 
@@ -130,7 +131,21 @@ impl ConsumerSession<'_> {
             let (replay, position) = dead_letter_headers::read_replay(message.headers.as_ref(), keep);
             (replay, position, ReplayDelivery::new(server, names, &message))
         });
+        let markers =
+            (*source == StreamSource::Due).then(|| CopyMarkers::of(server, names, &message)).flatten();
         match (self.incoming(message, (position, stored), received), replay) {
+            (Ok(incoming), None) if let Some(markers) = markers => {
+                self.hand_over(received, sequence, None, || {
+                    let (id, handled) = (incoming.envelope.id(), consume.consume(incoming));
+                    Box::pin(async move {
+                        let settled = handled.await;
+                        if settled == Settled::Done {
+                            markers.remove(id).await;
+                        }
+                        settled
+                    })
+                })
+            }
             (Ok(incoming), None) => match settling {
                 Settling::Checkpoint(_) => {
                     self.hand_over(received, sequence, None, || consume.consume_before_checkpoint(incoming))
