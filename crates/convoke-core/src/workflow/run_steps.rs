@@ -43,8 +43,8 @@ const ERROR_CHARS_MAX: usize = 256;
 pub(crate) struct RunSteps {
     /// The fingerprint of the message, if it is an enqueued command.
     pub(super) job_fingerprint: Option<u128>,
-    /// When the job's claim was requested, if it is the first. No cancellation is older.
-    pub(super) first_claimed: Option<Instant>,
+    /// When the job's first claim was requested, or its record was last checked. No unseen cancellation is older.
+    pub(super) checked_at: Mutex<Option<Instant>>,
     pub(super) trail: Mutex<StepTrail>,
     /// Notified when a step ends or goes idle.
     pub(super) changed: Notify,
@@ -108,7 +108,7 @@ pub(super) struct NoAnswer {
 
 impl RunSteps {
     pub(crate) fn of_job(fingerprint: u128, first_claimed: Option<Instant>) -> Self {
-        Self { job_fingerprint: Some(fingerprint), first_claimed, ..Self::default() }
+        Self { job_fingerprint: Some(fingerprint), checked_at: Mutex::new(first_claimed), ..Self::default() }
     }
 
     /// Begins a new attempt in the same context, which takes the same steps again.

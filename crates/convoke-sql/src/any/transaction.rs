@@ -10,7 +10,7 @@ use sqlx_core::any::AnyConnectionBackend;
 
 use super::{Database, database::AnyStores, rows};
 use crate::{
-    stores::{Stores, begin::argument_fault},
+    stores::{Stores, begin::as_argument},
     transaction::Tx,
 };
 
@@ -121,7 +121,7 @@ impl Extract for AnyTx {
     }
 
     async fn extract(database: &Database, cx: &Context) -> Result<Self, Fault> {
-        database.begin(cx).await.map_err(argument_fault)
+        as_argument(database.begin(cx).await, cx).await
     }
 }
 

@@ -33,13 +33,17 @@ impl<D: SqlDatabase> Extract for Tx<D> {
     }
 
     async fn extract(stores: &Stores<D>, cx: &Context) -> Result<Self, Fault> {
-        stores.begin(cx).await.map_err(argument_fault)
+        as_argument(stores.begin(cx).await, cx).await
     }
 }
 
-/// The fault of a handler whose transaction argument could not begin.
-pub(crate) fn argument_fault(error: StoreError) -> Fault {
-    if error.kind() == StoreErrorKind::Unavailable { Fault::unstarted(error) } else { Fault::new(error) }
+/// Returns a handler's transaction argument, unless it could not begin or its job was cancelled while it waited.
+pub(crate) async fn as_argument<T>(begun: Result<T, StoreError>, cx: &Context) -> Result<T, Fault> {
+    let tx = begun.map_err(|error| {
+        if error.kind() == StoreErrorKind::Unavailable { Fault::unstarted(error) } else { Fault::new(error) }
+    })?;
+    cx.check_not_cancelled().await?;
+    Ok(tx)
 }
 
 impl<D: SqlDatabase> StepTransaction for Tx<D> {

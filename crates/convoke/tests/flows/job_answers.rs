@@ -424,7 +424,7 @@ mod on_servers {
         nats, redis,
         sql::{
             self, Tx,
-            sqlx::{PgPool, Sqlite, SqlitePool},
+            sqlx::{PgPool, Postgres, Sqlite, SqlitePool, postgres::PgPoolOptions},
         },
     };
     use convoke_testing::{
@@ -508,6 +508,29 @@ mod on_servers {
             office.acme.send(task("revoke")).await.unwrap(),
             "duplicate: true, cancelled: [true, false]"
         );
+    }
+
+    #[handler(timeout = "2m")]
+    async fn book(Task { what }: Task, State(desk): State<Desk>, _tx: Tx<Postgres>) -> Outcome<Task> {
+        desk.begun.lock().unwrap().push(what.clone());
+        Ok(what)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_job_that_is_cancelled_while_it_waits_for_its_transaction_does_not_begin() {
+        let postgres = PostgresServer::builder().option("fsync", "off");
+        let Some(server) = postgres.start_or_skip("a cancelled transaction").await else { return };
+        let pool = PgPoolOptions::new().max_connections(2).connect(&server.url()).await.unwrap();
+        sql::Stores::migrate(&pool).await.unwrap();
+        let stores = sql::Stores::connect(&pool).await.unwrap();
+        let office =
+            Office::without_handler(|app| app.state(stores.clone()).stores(stores).function(book)).await;
+        let all_connections = (pool.acquire().await.unwrap(), pool.acquire().await.unwrap());
+        office.start("mail", "Running").await;
+        office.acme.job::<Task>("mail").cancel().await.unwrap();
+        drop(all_connections);
+        office.reaches("mail", "before its handler began\", is_cancelled: true").await;
+        assert_eq!(office.runs("mail"), 0);
     }
 
     /// A client whose `cancel` purges one subject, as that of release 0.1.2 does.

@@ -1,6 +1,8 @@
 //! How a run of a job finds out that the job was cancelled.
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use super::record::JobRecord;
 use crate::{
     backend::store::VersionedRecord,
@@ -9,7 +11,7 @@ use crate::{
     workflow::{continuation::UNAVAILABLE_SINCE, steps_record::StepsRecord},
 };
 
-/// For this long after its first claim, a job may begin without reading its record. `cancel` waits as long before it returns.
+/// For this long after its first claim or a check, a job may begin without reading its record. `cancel` waits as long before it returns.
 pub(super) const UNCHECKED_MAX: Duration = Duration::from_millis(100);
 
 impl Context {
@@ -19,13 +21,20 @@ impl Context {
         self.used_steps().is_some_and(|steps| {
             let is_woken = || self.is_continued() && self.header(UNAVAILABLE_SINCE).is_none();
             steps.job_fingerprint.is_some()
-                && steps.first_claimed.is_none_or(|at| at.elapsed() >= UNCHECKED_MAX)
+                && steps.checked_at.lock().is_none_or(|at| at.elapsed() >= UNCHECKED_MAX)
                 && !is_woken()
         })
     }
 
     /// Fails if the job was cancelled before its first step. A job that has begun a step runs, so that it can compensate.
-    pub(crate) async fn check_not_cancelled(&self) -> Result<(), Fault> {
+    ///
+    /// Call it after each wait that precedes the handler.
+    #[doc(hidden)]
+    pub async fn check_not_cancelled(&self) -> Result<(), Fault> {
+        if !self.may_be_cancelled() {
+            return Ok(());
+        }
+        *self.steps().checked_at.lock() = Some(Instant::now());
         if !self.read_job(|job| job.is_cancelled && job.waits.is_empty()).await? {
             return Ok(());
         }
