@@ -280,6 +280,25 @@ async fn a_job_that_is_cancelled_between_two_runs_does_not_begin_again() {
     }
 }
 
+#[handler(rate = "1/m")]
+async fn work_slowly(Task { what }: Task, State(desk): State<Desk>) -> Outcome<Task> {
+    desk.begun.lock().unwrap().push(what.clone());
+    Ok(what)
+}
+
+#[tokio::test(start_paused = true)]
+async fn cancelling_a_backlog_frees_its_rate() {
+    let office = Office::without_handler(|app| app.function(work_slowly)).await;
+    office.start("first", "Done").await;
+    for number in 0..10 {
+        office.start(&number.to_string(), "Running").await;
+        office.acme.job::<Task>(number).cancel().await.unwrap();
+    }
+    office.start("live", "Running").await;
+    sleep(Duration::from_secs(150)).await; // the job that was first in line still takes its minute
+    assert_eq!(*office.desk.begun.lock().unwrap(), ["first", "live"]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn only_an_event_from_before_the_cancellation_ends_a_wait() {
     Office::in_process().await.orders_events_and_cancellations().await;

@@ -1,7 +1,11 @@
 //! The wait before a run: for a slot, for the rate, and for its exclusive key.
 use std::{pin::pin, time::Duration};
 
-use tokio::time::{timeout, timeout_at};
+use futures_util::FutureExt as _;
+use tokio::{
+    sync::MutexGuard,
+    time::{timeout, timeout_at},
+};
 
 use super::{HandlerEndpoint, admission::Permit};
 use crate::{
@@ -46,8 +50,7 @@ impl HandlerEndpoint {
             Waiter::Stream => Some(self.turnstile.lock().await),
             Waiter::Caller(_) => None,
         };
-        let permit = self.wait_for_slot_and_rate(cx).await?;
-        drop(first_in_line);
+        let permit = self.wait_for_slot_and_rate(cx, first_in_line).await?;
         let Some(limits) = &self.limits else { return Ok(Some(permit)) };
         let mut key = pin!(limits.take_key(delivery, waiter));
         if let Ok(turn) = timeout(INTERVAL_MIN, &mut key).await {
@@ -55,17 +58,28 @@ impl HandlerEndpoint {
         }
         drop(permit);
         match (key.await?, cx.exclusive.get()) {
-            (KeyTurn::Run, Some(key)) => key.outlast(self.wait_for_slot_and_rate(cx)).await.map(Some),
+            (KeyTurn::Run, Some(key)) => key.outlast(self.wait_for_slot_and_rate(cx, None)).await.map(Some),
             _ => Ok(None),
         }
     }
 
     /// The rate comes second, so that runs start as soon as it allows them.
-    async fn wait_for_slot_and_rate(&self, cx: &Context) -> Result<Permit<'_>, DeliveryError> {
+    async fn wait_for_slot_and_rate(
+        &self,
+        cx: &Context,
+        first_in_line: Option<MutexGuard<'_, ()>>,
+    ) -> Result<Permit<'_>, DeliveryError> {
         let permit = self.gate.next_run().await;
-        if let Some(limits) = &self.limits {
-            limits.pace(cx.node_inner(), cx.waiter()).await?;
+        let Some(limits) = &self.limits else { return Ok(permit) };
+        let mut paced = pin!(async move {
+            let _first_in_line = first_in_line;
+            limits.pace(cx.node_inner(), cx.waiter()).await
+        });
+        if let Some(paced) = paced.as_mut().now_or_never() {
+            return paced.map(|()| permit);
         }
+        // A cancelled job leaves without using the rate. The check runs during the wait, so a slow store does not hold up the line.
+        tokio::try_join!(paced, async { cx.check_not_cancelled().await.map_err(DeliveryError::Faulted) })?;
         Ok(permit)
     }
 }
