@@ -169,10 +169,9 @@ impl UntypedJob {
             let mut record = self.record(message_id).await?;
             let stream_end = self.stream_end().await?;
             let mark = |job: &mut JobRecord| {
-                let is_new = !std::mem::replace(&mut job.is_cancelled, true);
-                if is_new {
-                    job.cancelled_after = stream_end;
-                }
+                let is_new = job.cancelled_after.is_none();
+                job.is_cancelled = true;
+                job.cancelled_after.get_or_insert(stream_end);
                 is_new
             };
             record.update(mark).await.map_err(JobError::of_store)?;
@@ -184,11 +183,11 @@ impl UntypedJob {
         .await
     }
 
-    /// The position of the newest event, or `None` if the transport does not report it.
-    async fn stream_end(&self) -> Result<Option<(u64, u64)>, JobError> {
+    /// The position of the newest event, or one before all events if the transport does not report it.
+    async fn stream_end(&self) -> Result<(u64, u64), JobError> {
         match self.node().transport.event_range(Instant::now() + BROKER_TIMEOUT).await {
-            Ok(range) => Ok(Some((range.epoch, range.last))),
-            Err(error) if error.kind() == TransportErrorKind::Refused => Ok(None),
+            Ok(range) => Ok((range.epoch, range.last)),
+            Err(error) if error.kind() == TransportErrorKind::Refused => Ok((0, 0)),
             Err(error) => {
                 Err(JobError::new(JobErrorKind::Unavailable, format!("failed to cancel {self}: {error}")))
             }

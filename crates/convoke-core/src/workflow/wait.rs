@@ -262,8 +262,9 @@ impl RunningWait<'_> {
             next = self.next_event(records).await?;
         }
         // Read after the events, so that a cancellation which preceded one of them is seen.
-        let position = next.as_ref().and_then(|(_, stamp, _)| stamp.position);
-        let is_cancelled = cx.read_job(|job| job.is_cancelled_before(position)).await?;
+        let position = next.as_ref().map(|(_, stamp, _)| stamp.position);
+        let is_cancelled =
+            cx.read_job(|job| position.map_or(job.is_cancelled, |at| job.is_cancelled_before(at))).await?;
         if let Some((event, stamp, content)) = next.filter(|_| !is_cancelled) {
             let mut stored = StoredStep::new(&target.step, &Some(content))?;
             stored.consumed =

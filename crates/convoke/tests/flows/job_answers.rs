@@ -305,6 +305,33 @@ async fn only_an_event_from_before_the_cancellation_ends_a_wait() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_event_goes_before_a_cancellation_by_a_release_that_stores_no_position() {
+    let stores = Stores::with_outbox(InProcessStores::default());
+    let office = Office::open(|app| app.stores(stores.clone())).await;
+    let mut scopes = Vec::new();
+    for what in ["early", "late"] {
+        let id = office.acme.enqueue(task(what)).idempotency_key(what).await.unwrap().id;
+        office.reaches(what, "Waiting").await;
+        scopes.push((what, format!("convoke:job:{}:{id}", Task::NAME)));
+    }
+    office.block().await;
+    office.acme.publish(Signed { form: "early".to_owned() }).await.unwrap();
+    office.reaches("early", "Running").await;
+    for (what, scope) in scopes {
+        office.acme.job::<Task>(what).cancel().await.unwrap();
+        // Renaming the field makes it absent.
+        let (record, version) = stores.inbox.load(&scope).await.unwrap().unwrap();
+        let (mut record, field) = (record.to_vec(), b"cancelled_after");
+        let start = record.windows(field.len()).position(|name| name == field).unwrap();
+        record[start] = b'_';
+        stores.inbox.save(&scope, record.into(), Some(version)).await.unwrap();
+    }
+    office.desk.gate.add_permits(1);
+    office.reaches("early", r#"Done(Ok("signed"))"#).await;
+    office.reaches("late", r#"Done(Ok("cancelled"))"#).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn cancelling_a_delayed_job_removes_every_copy_with_its_key() {
     Office::in_process().await.cancels_every_delayed_copy().await;
 }

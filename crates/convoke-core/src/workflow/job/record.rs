@@ -24,7 +24,7 @@ pub(in crate::workflow) struct JobRecord {
     /// Why the job was dead-lettered.
     pub(super) error: Option<String>,
     pub(in crate::workflow) is_cancelled: bool,
-    /// The epoch and the last sequence number of the event stream when the job was cancelled.
+    /// The epoch and the last sequence number of the event stream when the job was cancelled. Release 0.1.2 does not set it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) cancelled_after: Option<(u64, u64)>,
     #[serde(flatten)]
@@ -74,9 +74,10 @@ impl JobRecord {
         VersionedRecord::load(&node.stores.inbox, Self::scope(node, command, message_id)).await
     }
 
-    /// Returns `true` if the job was cancelled, unless the event at this position is known to have been stored before that.
+    /// Returns `true` if the job was cancelled, unless the event at this position is known to have been stored before that. Any
+    /// event goes before a cancellation that has no position.
     pub(in crate::workflow) fn is_cancelled_before(&self, event: Option<(u64, u64)>) -> bool {
-        self.is_cancelled && event.zip(self.cancelled_after).is_none_or(|(event, last)| event > last)
+        self.cancelled_after.is_some_and(|last| event.is_none_or(|event| event > last))
     }
 
     /// Notes how the attempt with this fencing token ended. Returns `false` if a later attempt has already done so.
