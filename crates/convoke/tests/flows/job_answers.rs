@@ -246,6 +246,8 @@ impl Office {
         self.start("export", "DoneWithoutReply").await;
         let report = self.acme.jobs().report("office.task.v1", "acme/export").await.unwrap();
         assert_eq!((&*report.state.to_string(), report.result, self.runs("export")), ("done", None, 1));
+        let error = self.acme.send(task("export")).idempotency_key("export").await.unwrap_err().to_string();
+        assert!(error.contains("has succeeded, but its reply was too large"), "{error}");
     }
 
     async fn reports_unreadable_jobs(&self) {

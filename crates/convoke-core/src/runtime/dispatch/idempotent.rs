@@ -159,6 +159,12 @@ impl HandlerEndpoint {
 
     /// A stored outcome as an answer.
     fn replay(&self, outcome: StoredOutcome) -> Response {
+        // No encoded reply is empty.
+        if outcome.answer.is_empty() {
+            let text =
+                "the job with this key has succeeded, but its reply was too large or could not be encoded";
+            return Response::Failed(DeliveryError::fault(text));
+        }
         let rejected = outcome.rejected;
         let payload = Payload::Answer(self.read.stored(outcome));
         if rejected {
