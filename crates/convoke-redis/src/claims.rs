@@ -30,6 +30,8 @@ static COMPLETE: LazyLock<LuaScript> =
     LazyLock::new(|| LuaScript::on_claims(include_str!("lua/complete.lua")));
 static RELEASE: LazyLock<LuaScript> = LazyLock::new(|| LuaScript::on_claims(include_str!("lua/release.lua")));
 static LOOK: LazyLock<LuaScript> = LazyLock::new(|| LuaScript::on_claims(include_str!("lua/look.lua")));
+static FINGERPRINT: LazyLock<LuaScript> =
+    LazyLock::new(|| LuaScript::on_claims(include_str!("lua/fingerprint.lua")));
 static WAIT: LazyLock<LuaScript> = LazyLock::new(|| LuaScript::on_claims(include_str!("lua/wait.lua")));
 
 impl IdempotencyStore for Stores {
@@ -90,6 +92,13 @@ impl IdempotencyStore for Stores {
             let deadline = Instant::now() + wait;
             // Whether it changed or the time is up is the same to the caller.
             let _ = timeout_at(deadline, self.until_changed(&self.inner.keys.claim(key))).await;
+        })
+    }
+
+    fn fingerprint<'a>(&'a self, key: &'a ClaimKey) -> BoxFuture<'a, Result<Option<u128>, StoreError>> {
+        Box::pin(async move {
+            let hex: String = self.run(FINGERPRINT.call(&[&self.inner.keys.claim(key)])).await?.next()?;
+            Ok(u128::from_str_radix(&hex, 16).ok())
         })
     }
 

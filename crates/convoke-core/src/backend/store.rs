@@ -70,6 +70,14 @@ pub trait IdempotencyStore: Send + Sync + 'static {
         let _ = key;
         Box::pin(std::future::ready(Ok(ClaimStatus::Unsupported)))
     }
+    /// Reads the fingerprint of a claim without changing it. Returns `None` if the key has no record.
+    ///
+    /// With the default, which finds none, [`Mediator::enqueue`](crate::Mediator::enqueue) accepts another payload under a
+    /// used key. If your store wraps another one, forward this method too.
+    fn fingerprint<'a>(&'a self, key: &'a ClaimKey) -> BoxFuture<'a, Result<Option<u128>, StoreError>> {
+        let _ = key;
+        Box::pin(std::future::ready(Ok(None)))
+    }
     /// Makes one cheap round trip as a health check.
     fn ping(&self) -> BoxFuture<'_, Result<(), StoreError>>;
     /// Returns a warning, with its fix, if the store will stop working unless an operator acts.

@@ -255,6 +255,10 @@ impl IdempotencyStore for InProcessStores {
         })
     }
 
+    fn fingerprint<'a>(&'a self, key: &'a ClaimKey) -> BoxFuture<'a, Result<Option<u128>, StoreError>> {
+        Box::pin(async move { Ok(self.state().records.fingerprint(key, Instant::now())) })
+    }
+
     fn look<'a>(&'a self, key: &'a ClaimKey) -> BoxFuture<'a, Result<ClaimStatus, StoreError>> {
         Box::pin(async move { Ok(self.state().records.status(key, Instant::now())) })
     }

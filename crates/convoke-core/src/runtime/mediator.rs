@@ -128,9 +128,9 @@ impl Mediator {
     /// The job survives the loss of the caller and of any node. Faults are retried. The job is dead-lettered
     /// if it exhausts its retries, or if it is rejected, since no caller is waiting for the rejection.
     ///
-    /// A command that is both sent and enqueued with one idempotency key runs once. If another payload has already finished
-    /// under the key, a call without a delay fails with [`SendError::KeyReused`] on a node that has the handler. Other calls
-    /// report a [duplicate](Enqueued::duplicate).
+    /// A command that is both sent and enqueued with one idempotency key runs once. If another payload has finished or was
+    /// dead-lettered under the key, a call without a delay fails with [`SendError::KeyReused`] on a node that has the handler.
+    /// Other calls are accepted, and can report a [duplicate](Enqueued::duplicate).
     #[doc(alias = "job", alias = "background job", alias = "queue")]
     pub fn enqueue<C: Command>(&self, command: C) -> Enqueue<'_, C> {
         Enqueue::new(self, command)

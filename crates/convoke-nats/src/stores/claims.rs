@@ -102,6 +102,13 @@ impl IdempotencyStore for Stores {
         })
     }
 
+    fn fingerprint<'a>(&'a self, key: &'a ClaimKey) -> BoxFuture<'a, Result<Option<u128>, StoreError>> {
+        Box::pin(async move {
+            let found = self.find(&key::claim(key)?, self.deadline()).await?;
+            Ok(found.record.as_ref().map(|record| record.fingerprint))
+        })
+    }
+
     fn look<'a>(&'a self, key: &'a ClaimKey) -> BoxFuture<'a, Result<ClaimStatus, StoreError>> {
         Box::pin(async move {
             let deadline = self.deadline();

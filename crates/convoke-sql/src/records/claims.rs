@@ -149,6 +149,12 @@ impl<D: SqlDatabase> Claims<D> {
         })
     }
 
+    pub(crate) async fn fingerprint(&self, key: &ClaimKey) -> Result<Option<u128>, StoreError> {
+        let Some(mut row) = self.row_of(key).await? else { return Ok(None) };
+        known_state(key, &row)?;
+        Ok(row.bytes(1).try_into().ok().map(u128::from_be_bytes))
+    }
+
     async fn row_of(&self, key: &ClaimKey) -> Result<Option<StoredRow>, StoreError> {
         Ok(self.lanes.read(&LOOK, &[SqlValue::Text(&key.scope), SqlValue::Text(&key.key)]).await?.pop())
     }

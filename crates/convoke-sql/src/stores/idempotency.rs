@@ -64,6 +64,10 @@ impl<D: SqlDatabase> IdempotencyStore for Stores<D> {
         Box::pin(self.inner.claims.changed(key, wait))
     }
 
+    fn fingerprint<'a>(&'a self, key: &'a ClaimKey) -> BoxFuture<'a, Result<Option<u128>, StoreError>> {
+        Box::pin(self.inner.claims.fingerprint(key))
+    }
+
     fn look<'a>(&'a self, key: &'a ClaimKey) -> BoxFuture<'a, Result<ClaimStatus, StoreError>> {
         Box::pin(self.inner.claims.look(key))
     }

@@ -55,6 +55,9 @@ impl<H: Hooks> IdempotencyStore for Hooked<dyn IdempotencyStore, H> {
     fn changed<'a>(&'a self, key: &'a ClaimKey, wait: Duration) -> BoxFuture<'a, ()> {
         self.inner.changed(key, wait)
     }
+    fn fingerprint<'a>(&'a self, key: &'a ClaimKey) -> Call<'a, Option<u128>> {
+        Box::pin(self.hooks.store(lazy(move || self.inner.fingerprint(key))))
+    }
     fn look<'a>(&'a self, key: &'a ClaimKey) -> Call<'a, ClaimStatus> {
         Box::pin(self.hooks.store(lazy(move || self.inner.look(key))))
     }

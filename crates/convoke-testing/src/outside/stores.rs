@@ -117,6 +117,9 @@ impl IdempotencyStore for OutsideStores {
     fn changed<'a>(&'a self, key: &'a ClaimKey, wait: Duration) -> BoxFuture<'a, ()> {
         Box::pin(self.life.call("changed", self.inner.idempotency.changed(key, wait)))
     }
+    fn fingerprint<'a>(&'a self, key: &'a ClaimKey) -> BoxFuture<'a, Result<Option<u128>, StoreError>> {
+        Box::pin(self.life.try_call("fingerprint", None, self.inner.idempotency.fingerprint(key)))
+    }
     fn look<'a>(&'a self, key: &'a ClaimKey) -> BoxFuture<'a, Result<ClaimStatus, StoreError>> {
         Box::pin(self.life.try_call("look", None, self.inner.idempotency.look(key)))
     }

@@ -242,6 +242,16 @@ impl Office {
         assert!(!globex.enqueue(task("pdf")).idempotency_key("csv").await.unwrap().duplicate);
     }
 
+    async fn rejects_a_corrected_payload(&self) {
+        self.start("fail", "GaveUp").await;
+        let corrected = || self.acme.enqueue(task("corrected")).idempotency_key("fail");
+        let rejected = corrected().await;
+        assert!(matches!(rejected, Err(SendError::KeyReused)), "{rejected:?}");
+        assert!(corrected().after(HOUR).await.unwrap().duplicate);
+        assert!(!self.acme.enqueue(task("fail")).idempotency_key("fail").await.unwrap().duplicate);
+        eventually_within(SOON, "the same payload runs again", async || self.runs("fail") == 2).await;
+    }
+
     async fn reports_a_large_reply(&self) {
         self.start("export", "DoneWithoutReply").await;
         let report = self.acme.jobs().report("office.task.v1", "acme/export").await.unwrap();
@@ -391,6 +401,11 @@ async fn another_payload_under_the_key_of_a_finished_job_is_rejected() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn another_payload_under_the_key_of_a_dead_lettered_job_is_rejected() {
+    Office::in_process().await.rejects_a_corrected_payload().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_job_whose_reply_is_too_large_to_store_is_done() {
     Office::in_process().await.reports_a_large_reply().await;
 }
@@ -489,6 +504,7 @@ mod on_servers {
             self.cancels_every_delayed_copy().await;
             self.cancels_concurrent_copies().await;
             self.rejects_another_payload().await;
+            self.rejects_a_corrected_payload().await;
             self.reports_a_large_reply().await;
             self.reports_unreadable_jobs().await;
         }

@@ -91,6 +91,10 @@ impl ClaimRecords {
         self.by_key.get(key)
     }
 
+    pub(super) fn fingerprint(&self, key: &ClaimKey, now: Instant) -> Option<u128> {
+        self.get(key).filter(|record| record.expiry().0 > now).map(|record| record.fingerprint)
+    }
+
     pub(super) fn status(&self, key: &ClaimKey, now: Instant) -> ClaimStatus {
         match self.get(key).filter(|record| record.expiry().0 > now) {
             None => ClaimStatus::Absent,

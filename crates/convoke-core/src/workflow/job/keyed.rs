@@ -12,7 +12,7 @@ use super::{JobState, claimed_state};
 use crate::{
     BoxError,
     backend::{
-        store::{Claim, ClaimHolder, ClaimKey, Claimed, StoreError, StoredOutcome},
+        store::{ClaimKey, StoreError, StoredOutcome},
         transport::{Cancellation, Outgoing, Receipt, TransportError},
     },
     base::log_limit::LogLimit,
@@ -31,9 +31,9 @@ pub(crate) enum KeyUse {
     /// No job has started under the key, or it was dead-lettered.
     #[default]
     Free,
-    /// A job has started or finished under the key.
+    /// A job has started or finished under the key, or another payload has it for now.
     Started,
-    /// Another payload has finished under the key, so this job cannot run.
+    /// Another payload has finished or was dead-lettered under the key, so this job cannot run.
     OtherPayload,
 }
 
@@ -56,48 +56,34 @@ impl NodeShared {
 impl NodeInner {
     /// Looks up the key of a job.
     ///
-    /// A delayed job is not compared, because the outcome may expire before the job is due. Neither is one that this node
-    /// does not handle, because another version of its type can have other fingerprints.
+    /// A delayed job is not rejected, because the claim may expire before the job is due.
     pub(crate) async fn key_use(&self, job: &Outgoing, due: Option<SystemTime>, deadline: Instant) -> KeyUse {
         if job.envelope.idempotency_key.is_none() {
             return KeyUse::Free;
         }
         let key = self.claim_key(job.name, &job.envelope);
         let found = async {
-            Ok(match self.job_state(job.name, &key).await? {
-                JobState::Unknown | JobState::GaveUp { .. } => KeyUse::Free,
-                JobState::Done(_) | JobState::DoneWithoutReply if due.is_none() => {
-                    let handler = self.endpoints.get(job.name);
-                    let all =
-                        handler.and_then(|handler| handler.all_fingerprints(job, &self.config.limits).ok());
-                    self.compare(&key, job.envelope.id(), all.unwrap_or_default()).await?
-                }
-                _ => KeyUse::Started,
+            let same_payload = match self.job_state(job.name, &key).await? {
+                JobState::Unknown => return Ok(KeyUse::Free),
+                JobState::GaveUp { .. } => KeyUse::Free,
+                JobState::Done(_) | JobState::DoneWithoutReply if due.is_none() => KeyUse::Started,
+                _ => return Ok(KeyUse::Started),
+            };
+            Ok(match self.has_other_payload(job, &key).await? {
+                false => same_payload,
+                true if due.is_some() => KeyUse::Started,
+                true => KeyUse::OtherPayload,
             })
         };
         Box::pin(unless_unavailable(job.name, deadline, found)).await
     }
 
-    /// Compares a payload with that of a finished job. Claiming a finished key changes nothing.
-    async fn compare(
-        &self,
-        key: &ClaimKey,
-        message_id: Uuid,
-        fingerprints: Vec<u128>,
-    ) -> Result<KeyUse, StoreError> {
-        let (owner, lease, mut found) = (Uuid::now_v7(), self.config.lease, KeyUse::Started);
-        for fingerprint in fingerprints {
-            match self.stores.idempotency.claim(key, Claim { owner, message_id, fingerprint, lease }).await? {
-                Claimed::Mismatch => found = KeyUse::OtherPayload,
-                Claimed::Done(_) | Claimed::Busy { .. } => return Ok(KeyUse::Started),
-                // The outcome has just expired.
-                Claimed::Owned { fence, .. } => {
-                    self.release_claim(key, ClaimHolder { owner, fence }, Duration::ZERO).await;
-                    return Ok(KeyUse::Free);
-                }
-            }
-        }
-        Ok(found)
+    /// Returns `false` if this node does not handle the job, because another version of its type can have other fingerprints.
+    async fn has_other_payload(&self, job: &Outgoing, key: &ClaimKey) -> Result<bool, StoreError> {
+        let handler = self.endpoints.get(job.name);
+        let own = handler.and_then(|handler| handler.all_fingerprints(job, &self.config.limits).ok());
+        let Some(own) = own else { return Ok(false) };
+        Ok(self.stores.idempotency.fingerprint(key).await?.is_some_and(|stored| !own.contains(&stored)))
     }
 
     /// Removes a delayed job with all its delayed copies. Returns `false` if there is none, or if another copy is due or has
