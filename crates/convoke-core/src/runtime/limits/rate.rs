@@ -12,10 +12,12 @@ use crate::{
 
 /// The shortest interval that a node claims. It bounds the calls to the store at high rates.
 pub(crate) const INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// A lease lasts this many times as long as the previous claim took, so that a slow store costs a fifth of the rate.
-const LEASE_PER_LATENCY: u32 = 4;
-/// The longest lease of several intervals. Other nodes wait for it, even if its holder has nothing to run.
-const LONG_LEASE_MAX: Duration = Duration::from_secs(1);
+/// A lease of one interval must have this much time left when the store replies. Otherwise the next lease is longer.
+const TURN_MIN: Duration = Duration::from_millis(50);
+/// A longer lease lasts this many times as long as the previous claim took.
+const LEASE_PER_LATENCY: u32 = 8;
+/// The most time that a longer lease has left when the store replies. Other nodes wait, even if its holder has nothing to run.
+const LONG_TURN_MAX: Duration = Duration::from_secs(1);
 
 /// Paces a handler's runs across nodes.
 ///
@@ -26,17 +28,16 @@ pub(super) struct Rate {
     pub(super) interval: Duration,
     runs_per_interval: u32,
     /// Runs queue for this lock, so only one of them asks the store.
-    claimed: Mutex<Option<ClaimedIntervals>>,
+    turn: Mutex<Option<RateTurn>>,
 }
 
-/// The intervals count from the store's reply, because the first may be over by then if counted from the request.
-struct ClaimedIntervals {
-    /// The end of the current interval.
+/// The time in which a node is sure to hold the lease: from the store's reply until the lease's length after the request.
+///
+/// Only the first interval may be cut short. The lease is at least as long as one, so intervals of two nodes never overlap.
+struct RateTurn {
     ends: Instant,
+    interval_ends: Instant,
     runs_left: u32,
-    intervals_left: u32,
-    /// When a new request would reach the store at the end of the lease.
-    claim_again: Instant,
     /// How long the claim took.
     latency: Duration,
 }
@@ -53,45 +54,44 @@ impl Rate {
             subject,
             interval: Duration::from_millis(interval_ms.try_into().unwrap_or(u64::MAX)),
             runs_per_interval: runs_per_interval.try_into().unwrap_or(u32::MAX),
-            claimed: Mutex::new(None),
+            turn: Mutex::new(None),
         }
     }
 
     /// Waits until another run may start.
     pub(super) async fn wait(&self, node: &NodeInner, waiter: Waiter) -> Result<(), DeliveryError> {
-        let mut claimed = self.claimed.lock().await;
-        let mut intervals = 1;
-        if let Some(claimed) = claimed.as_mut() {
-            loop {
-                if claimed.runs_left > 0 && Instant::now() < claimed.ends {
-                    claimed.runs_left -= 1;
+        let mut held = self.turn.lock().await;
+        loop {
+            if let Some(turn) = held.as_mut() {
+                if turn.runs_left > 0 && Instant::now() < turn.interval_ends {
+                    turn.runs_left -= 1;
                     return Ok(());
                 }
-                if claimed.intervals_left == 0 {
-                    break;
+                if turn.interval_ends + self.interval <= turn.ends {
+                    sleep_until(turn.interval_ends).await;
+                    turn.interval_ends += self.interval;
+                    turn.runs_left = self.runs_per_interval;
+                    continue;
                 }
-                sleep_until(claimed.ends).await;
-                claimed.ends += self.interval;
-                (claimed.runs_left, claimed.intervals_left) =
-                    (self.runs_per_interval, claimed.intervals_left - 1);
+                if Instant::now() < turn.ends {
+                    sleep_until(turn.ends).await;
+                }
             }
-            if Instant::now() < claimed.claim_again {
-                sleep_until(claimed.claim_again).await;
-            }
-            let lease = LONG_LEASE_MAX.min(claimed.latency * LEASE_PER_LATENCY);
-            intervals = u32::try_from(lease.as_millis() / self.interval.as_millis()).unwrap_or(1).max(1);
+            let latency = held.as_ref().map_or(Duration::ZERO, |turn| turn.latency);
+            let lease = if latency + TURN_MIN <= self.interval {
+                self.interval
+            } else {
+                (latency * LEASE_PER_LATENCY).min(latency + LONG_TURN_MAX)
+            };
+            let grant = node.claim_limit(&node.limit_key("rate", &self.subject), lease, waiter).await?;
+            let (now, ends) = (Instant::now(), grant.since + lease);
+            *held = Some(RateTurn {
+                ends,
+                interval_ends: ends.min(now + self.interval),
+                runs_left: self.runs_per_interval,
+                latency: now - grant.since,
+            });
         }
-        let lease = self.interval * intervals;
-        let grant = node.claim_limit(&node.limit_key("rate", &self.subject), lease, waiter).await?;
-        let now = Instant::now();
-        *claimed = Some(ClaimedIntervals {
-            ends: now + self.interval,
-            runs_left: self.runs_per_interval - 1,
-            intervals_left: intervals - 1,
-            claim_again: grant.since + lease,
-            latency: now - grant.since,
-        });
-        Ok(())
     }
 }
 

@@ -96,15 +96,34 @@ async fn a_high_rate_of_a_group_is_exceeded_by_at_most_the_runs_of_100_ms() {
     assert!((180..=220).contains(&most), "{most}");
 }
 
-/// A store whose claims take 150 ms in each direction.
-struct SlowClaims;
+/// A store whose claims take this long to arrive, and this long to return.
+struct SlowClaims(Duration, Duration);
 
 impl Hooks for SlowClaims {
     async fn claim(&self, _: &ClaimKey, _: Claim, call: Call<'_, Claimed>) -> Result<Claimed, StoreError> {
-        sleep(Duration::from_millis(150)).await;
+        sleep(self.0).await;
         let claimed = call.await;
-        sleep(Duration::from_millis(150)).await;
+        sleep(self.1).await;
         claimed
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_with_a_slow_store_does_not_run_in_the_turn_of_another() {
+    for (there, back) in [(0, 60), (0, 150), (0, 400), (400, 0), (130, 130), (0, 1500)] {
+        let (starts, stores) = (Starts::default(), stores_in_process());
+        let delays = Arc::new(SlowClaims(Duration::from_millis(there), Duration::from_millis(back)));
+        let app = |node| starts.app().function(mail).node(node);
+        let slow = app("slow").stores(hooked_stores(stores.clone(), delays)).start().await.unwrap();
+        let fast = app("fast").stores(stores).start().await.unwrap();
+        for (node, jobs, started) in [(&slow, 11, 2), (&fast, 30, 41)] {
+            for _ in 0..jobs {
+                node.mediator().enqueue(Mail).await.unwrap();
+            }
+            starts.reach(started).await;
+        }
+        let most = most_within(SECOND, &starts.times());
+        assert!(most <= 11, "{most} runs in a second with delays of {there} and {back} ms");
     }
 }
 
@@ -112,7 +131,8 @@ impl Hooks for SlowClaims {
 async fn a_slow_store_leaves_three_quarters_of_a_rate() {
     let starts = Starts::default();
     let app = starts.app().service(Welcomes { starts: starts.clone() });
-    let node = app.stores(hooked_stores(stores_in_process(), Arc::new(SlowClaims))).start().await.unwrap();
+    let delays = Arc::new(SlowClaims(Duration::from_millis(150), Duration::from_millis(150)));
+    let node = app.stores(hooked_stores(stores_in_process(), delays)).start().await.unwrap();
     for _ in 0..1500 {
         node.mediator().publish(SignedUp).await.unwrap();
     }
