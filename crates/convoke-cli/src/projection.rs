@@ -121,9 +121,10 @@ fn listing(projections: &[ProjectionStatus], of: &ProjectionFlags, settings: &Se
         ]);
     }
     let mut text = table.to_string();
-    for (name, error) in projections.iter().filter_map(|one| Some((&one.name, one.error.as_ref()?))) {
-        let advice =
-            format!("Deploy a fix, or run `convoke projection skip {name} --service {}`.", of.service);
+    for ProjectionStatus { name, error, is_at_gap, .. } in projections {
+        let Some(error) = error else { continue };
+        let remedy = if *is_at_gap { "Rebuild it under a new name" } else { "Deploy a fix" };
+        let advice = format!("{remedy}, or run `convoke projection skip {name} --service {}`.", of.service);
         let _ = write!(text, "\n\n{}\n{advice}", wrapped(&format!("{name}: {error}"), 4, WIDTH));
     }
     for (name, reason) in projections.iter().filter_map(|one| Some((&one.name, one.incomplete.as_ref()?))) {

@@ -67,6 +67,11 @@ pub trait SqlDatabase: Database + Sized {
     fn host(_options: &ConnectOptions<Self>) -> Option<&str> {
         None
     }
+    /// Returns `true` if the connection has prepared statements that the server can list.
+    #[doc(hidden)]
+    fn has_cached_statements(_connection: &Self::Connection) -> bool {
+        false
+    }
     /// Compares the server with what nodes need.
     #[doc(hidden)]
     fn examine<'a>(pool: &'a Pool<Self>, config: &'a Config) -> BoxFuture<'a, Result<Examined, sqlx::Error>>;

@@ -32,7 +32,7 @@ pub(crate) struct Lanes<D: SqlDatabase> {
     probe: Probe,
     /// The transactions of handlers.
     pub(crate) handlers: Lane<D>,
-    /// The batches of projections. A handler that holds a connection may wait for one of them in a fresh query.
+    /// The first choice for batches of projections. A handler that holds a connection may wait for one in a fresh query.
     pub(crate) batches: Lane<D>,
     /// Statements that change nothing.
     reads: Lane<D>,

@@ -56,7 +56,7 @@ async fn is_listed_skipped_and_forgotten(url: &str) {
         "totals.v1",
         "stopped",
         "unlucky",
-        "skip totals.v1 --service ledger",
+        "Deploy a fix, or run `convoke projection skip totals.v1 --service ledger`",
     ]);
 
     run(&["forget", "totals.v1", "--yes"]).ended(1).said(&["still runs `totals.v1`"]);
@@ -84,6 +84,10 @@ async fn is_listed_skipped_and_forgotten(url: &str) {
     run(&["list"]).ended(0).said(&["it lacks some", "accept totals.v1 --service ledger"]);
     run(&["accept", "totals.v1"]).ended(0).said(&["Accepted: it lacks some"]);
     run(&["accept", "totals.v1"]).ended(1).said(&["is not incomplete"]);
+    let gap = r#"UPDATE convoke_projections SET record = replace(record, '"obstacle":null',
+        '"obstacle":{"problem":"another stream","skip_to":{"epoch":1,"sequence":0},"is_gap":true}')"#;
+    database.execute(gap).await.expect("it responds");
+    run(&["list"]).ended(0).said(&["another stream", "Rebuild it under a new name, or run"]);
     run(&["forget", "totals.v1", "--yes"]).ended(0).said(&["was forgotten"]);
     run(&["forget", "totals.v1", "--yes"]).ended(1).said(&["no projection"]);
 }

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::{store::StoreError, transport::Position};
 use crate::BoxFuture;
 
-pub(crate) use record::{KEEPER, Obstacle, Place, ProjectionRecord};
+pub(crate) use record::{BROKER_MARK, KEEPER, Obstacle, Place, ProjectionRecord, counted_gaps};
 pub use status::{ProjectionAdmin, ProjectionStatus};
 
 /// The epoch of events that [`ProjectionStore::append`] numbers. No stream has it.
@@ -53,7 +53,7 @@ pub trait ProjectionStore: Send + Sync + 'static {
     /// Begins a transaction and locks the record in it.
     ///
     /// If other nodes share the store, it ends a transaction that was idle for `idle_max`, so that a paused process loses its
-    /// locks. A batch must not wait for a connection that a handler holds, if the store has more than one writer.
+    /// locks. If the store has more than one writer, a batch must get a connection even while handlers hold all of theirs.
     fn begin<'a>(
         &'a self,
         key: &'a ProjectionKey,
@@ -91,12 +91,12 @@ pub trait ProjectionBatch: Send {
     /// The store's handler argument finds it in [`Context::lent_transaction`](crate::Context::lent_transaction). A handler
     /// must not be able to commit or roll back the batch.
     fn lend(&self) -> Arc<dyn Any + Send + Sync>;
-    /// Returns `true` if one more event may share the transaction. Core asks before each applied event but the first.
+    /// Returns `true` if several events may share the transaction. Core asks before the first handler, unless it has only one event.
     ///
     /// Settings that a handler leaves in the transaction must not reach the next event. If you notice them too late, fail `commit`
     /// with `Refused`. Core then applies those events one at a time.
-    fn admit_event(&mut self) -> bool {
-        true
+    fn share(&mut self) -> BoxFuture<'_, Result<bool, StoreError>> {
+        Box::pin(async { Ok(true) })
     }
     /// Adds events to the history at their positions. It ignores an event whose ID or position is already kept.
     fn keep<'a>(&'a mut self, events: &'a [KeptEvent]) -> BoxFuture<'a, Result<(), StoreError>>;

@@ -24,7 +24,8 @@ use crate::{
     BoxError,
     backend::{
         projection::{
-            LOCAL_EPOCH, Obstacle, Place, ProjectionKey, ProjectionRecord, ProjectionStatus, ProjectionStore,
+            BROKER_MARK, HistoryPage, LOCAL_EPOCH, Obstacle, Place, ProjectionKey, ProjectionRecord,
+            ProjectionStatus, ProjectionStore,
         },
         store::StoreError,
     },
@@ -42,6 +43,10 @@ pub(crate) use set::Projections;
 /// The error of a projection whose record was removed under a running node.
 const FORGOTTEN: &str = "its record was removed while this node ran it, and a rebuild would apply every event again: \
     empty its tables and then restart the node, or deploy it under a new name";
+
+/// Why a projection is incomplete if it is built without a broker after the service has used one.
+const WITHOUT_BROKER: &str =
+    "it may lack events: it was built without those that went through the service's former broker";
 
 /// The pauses between reads of the position while a query waits for another node's writes.
 const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
@@ -115,6 +120,19 @@ impl Projection {
             return Ok(Some((record, stored.version)));
         };
         Err(StoreError::refused(self.failure.get_or_init(|| failure).clone()))
+    }
+
+    /// Returns the record with which a rebuild begins.
+    async fn new_record(&self) -> Result<ProjectionRecord, StoreError> {
+        let (store, scope, mut record) = (&self.store, &self.key.scope, ProjectionRecord::new(&self.names));
+        let from_streams = Place { epoch: LOCAL_EPOCH + 1, sequence: 0 }.into();
+        if self.is_local
+            && (store.last_appended(scope, &[BROKER_MARK]).await? > 0
+                || !store.history(scope, HistoryPage::new(&self.names, from_streams, 1)).await?.is_empty())
+        {
+            record.incomplete = Some(WITHOUT_BROKER.to_owned());
+        }
+        Ok(record)
     }
 
     /// Given that there is no record, returns `true` if this node has seen one, and a new one would apply events twice.
@@ -207,7 +225,8 @@ impl Projection {
 /// The error of a node without a broker, whose events would never reach a projection that follows a stream.
 fn follows_a_stream(projection: &str) -> String {
     format!(
-        "the projection `{projection}` in this database follows a broker's stream, and this node has no broker: set `NATS_URL`. \
-         To stop using the broker, run `convoke projection forget` for each projection and empty its tables"
+        "the projection `{projection}` in this database follows a broker's stream, and this node has no broker: check `NATS_URL`. \
+         Only if the whole service is to stop using the broker, stop its nodes, run `convoke projection forget` for each name \
+         in `convoke projection list`, and empty your projections' tables. Their rebuilds will lack the broker's events"
     )
 }

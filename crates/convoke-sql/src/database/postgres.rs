@@ -109,6 +109,10 @@ impl SqlDatabase for Postgres {
         options.get_socket().is_none().then(|| options.get_host())
     }
 
+    fn has_cached_statements(connection: &PgConnection) -> bool {
+        connection.cached_statements_size() > 0
+    }
+
     fn examine<'a>(pool: &'a Pool<Self>, config: &'a Config) -> BoxFuture<'a, Result<Examined, sqlx::Error>> {
         Box::pin(check::examine(pool, config))
     }

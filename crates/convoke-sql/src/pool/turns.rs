@@ -78,7 +78,7 @@ impl HandlerTurns {
         [self.by_handler.take(cx.handler()).await, self.background.take().await, self.all.take().await]
     }
 
-    /// Takes the turns of a projection's batch, where batches and handlers share one writer.
+    /// Takes the turns of a projection's batch that uses a connection of the handlers.
     pub(crate) async fn take_for_batch(&self) -> [Turn; 3] {
         [None, self.background.take().await, self.all.take().await]
     }

@@ -25,7 +25,6 @@ use crate::{
     database::{Durability, SqlDatabase, SqlValue, StoredRow, within},
 };
 use batch::SqlBatch;
-use session::CleanSession;
 
 static LOAD: Statement =
     Statement::new("SELECT version, name, record FROM convoke_projections WHERE scope = $1 AND name = $2");
@@ -55,8 +54,8 @@ pub(crate) struct ProjectionState {
     has_tables: OnceLock<()>,
     /// The time before which no batch takes SQLite's only writer.
     rests_until: Mutex<Option<Instant>>,
-    /// Read before the first batch on Postgres. SQLite has no settings that end with a transaction.
-    clean_session: OnceLock<CleanSession>,
+    /// The statement that reads a Postgres session's state, with the variables that the schema named at its first use.
+    session_check: OnceLock<String>,
     /// The projections whose handlers were found to change their session. Their batches have one event.
     changing_sessions: Mutex<HashSet<ProjectionKey>>,
 }

@@ -70,8 +70,8 @@ impl ProjectionBatch for OutsideBatch {
     fn lend(&self) -> Arc<dyn Any + Send + Sync> {
         self.inner.lend()
     }
-    fn admit_event(&mut self) -> bool {
-        self.inner.admit_event()
+    fn share(&mut self) -> Call<'_, bool> {
+        self.inner.share()
     }
     fn keep<'a>(&'a mut self, events: &'a [KeptEvent]) -> Call<'a, ()> {
         self.inner.keep(events)

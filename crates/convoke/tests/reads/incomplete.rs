@@ -1,5 +1,5 @@
 //! A projection that may lack events says so on every node, until an operator accepts that.
-use convoke::Node;
+use convoke::{App, Node};
 use convoke_testing::eventually_within;
 use tokio::time::Instant;
 
@@ -76,4 +76,53 @@ async fn an_operator_accepts_an_incomplete_projection_or_history() {
     let rebuilt = lab.start(v1("n3")).await;
     assert_eq!(fold(&rebuilt).await, Fold::of(3..5));
     is_healthy(&rebuilt).await;
+}
+
+/// Starts a node, and waits until its projections have 1 and 2.
+async fn with_two_events(lab: &Lab, app: App) -> Node {
+    let node = lab.start(app).await;
+    publish(&node.mediator(), 1..3).await;
+    node.mediator().projections_settled(Instant::now() + PATIENCE).await.unwrap();
+    node
+}
+
+async fn is_incomplete_without_the_broker(mut lab: Lab) {
+    lab.tables.numbers("DELETE FROM folds RETURNING events").await;
+    lab.nats_config = None;
+    let node = lab.start(v1("n1")).await;
+    publish(&node.mediator(), 3..4).await;
+    assert_eq!(fold(&node).await, Fold::of(3..4));
+    reports(&node, "former broker").await;
+    assert!(status(&node, "sums.v1").await.unwrap().incomplete.unwrap().contains(LACKS));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rebuild_after_leaving_the_broker_is_incomplete() {
+    let Some(lab) = Lab::postgres("leaves the broker").await else { return };
+    let node = with_two_events(&lab, v1("n1")).await;
+    let admin = node.mediator().projections().unwrap();
+    node.stop().await;
+    assert!(admin.forget("sums.v1").await.unwrap());
+    is_incomplete_without_the_broker(lab).await;
+}
+
+/// The records are removed as release 0.1.2 forgets them.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rebuild_without_a_broker_is_incomplete_if_the_history_has_events_of_one() {
+    let Some(lab) = Lab::postgres("kept from the broker").await else { return };
+    with_two_events(&lab, v1("n1").keeps::<Added>()).await.stop().await;
+    lab.tables.numbers("DELETE FROM convoke_projections RETURNING version").await;
+    is_incomplete_without_the_broker(lab).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rebuild_of_a_service_that_never_had_a_broker_is_complete() {
+    let lab = Lab::sqlite().await;
+    let node = with_two_events(&lab, v1("n1")).await;
+    let admin = node.mediator().projections().unwrap();
+    node.stop().await;
+    assert!(admin.forget("sums.v1").await.unwrap());
+    let node = lab.start(v2("n1")).await;
+    assert_eq!(fold(&node).await, Fold::of(1..3));
+    assert_eq!(status(&node, "sums.v2").await.unwrap().incomplete, None);
 }

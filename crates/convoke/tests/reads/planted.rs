@@ -184,8 +184,8 @@ impl ProjectionBatch for PlantedBatch {
     fn lend(&self) -> Arc<dyn Any + Send + Sync> {
         self.inner.lend()
     }
-    fn admit_event(&mut self) -> bool {
-        self.inner.admit_event()
+    fn share(&mut self) -> Reply<'_, bool> {
+        self.inner.share()
     }
     fn keep<'a>(&'a mut self, events: &'a [KeptEvent]) -> Reply<'a, ()> {
         self.inner.keep(events)

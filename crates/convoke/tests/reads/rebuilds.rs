@@ -98,6 +98,11 @@ async fn a_hole_in_the_history_is_reported_and_stops_a_projection_that_needs_it(
     let rebuilt = lab.start(v2("n2").keeps::<Added>()).await;
     reports(&rebuilt, "it may lack events").await;
     assert_eq!(status(&rebuilt, "sums.v2").await.unwrap().skipped, 1);
+    for name in ["sums.v2", "history:reads.added.v1"] {
+        let reason = status(&rebuilt, name).await.unwrap().incomplete.unwrap();
+        assert!(reason.ends_with(" 1 gap"), "{reason}");
+    }
+    assert!(status(&rebuilt, "sums.v1").await.unwrap().is_at_gap);
 }
 
 /// As after `nats stream restore`, before the history has noticed the new stream.
@@ -124,7 +129,7 @@ async fn a_node_without_a_broker_fails_at_startup_on_a_database_that_follows_a_s
     lab.nats_config = None;
     for stray in [v1("n2"), v2("n2")] {
         let error = lab.wire(stray, |stores| stores).await.start().await.unwrap_err();
-        assert!(error.to_string().contains("set `NATS_URL`"), "{error}");
+        assert!(error.to_string().contains("no broker: check `NATS_URL`. Only if"), "{error}");
     }
 }
 

@@ -1,15 +1,18 @@
 //! Work that a read model does not need holds up none of its fresh queries.
 use std::{sync::Arc, time::Duration};
 
-use convoke::{App, Command, Context, Fault, Outcome, Query, State, handler};
+use convoke::{
+    App, Command, Context, Fault, Handled, Outcome, Query, State, handler,
+    sql::{Config, Stores, sqlx::raw_sql},
+};
 use convoke_testing::eventually_within;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Barrier;
 
 use crate::{
-    lab::{Lab, PATIENCE, publish},
-    service::{Added, Fold, InTable, InView, Seen, Tables, in_view, see, v1},
+    lab::{Lab, PATIENCE, fold, publish},
+    service::{Added, Fold, InTable, InView, Noted, Seen, Tables, in_view, see, v1},
 };
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -132,4 +135,34 @@ async fn commands_that_hold_the_whole_pool_get_replies_to_their_fresh_queries() 
     });
     assert!(replies.iter().all(Result::is_ok), "{replies:?}");
     assert_eq!(lab.tables.fold("v1").await.unwrap(), Fold::of(1..2));
+}
+
+#[handler(projection = "blocked.v1", timeout = "5m")]
+async fn blocked(_: Noted, cx: &Context, State(tables): State<Tables>) -> Handled {
+    let Tables::Postgres(stores, _) = tables else { unreachable!() };
+    let mut tx = stores.begin(cx).await.map_err(Fault::new)?;
+    raw_sql("INSERT INTO commands VALUES (1)").execute(&mut *tx).await.map_err(Fault::new)?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_projection_that_waits_for_a_lock_holds_up_neither_another_nor_the_history() {
+    let Some(mut lab) = Lab::postgres("a locked table").await else { return };
+    let Tables::Postgres(_, pool) = lab.tables.clone() else { unreachable!() };
+    let one_for_batches = Stores::connect_with(&pool, Config::default().connections_max(5)).await.unwrap();
+    lab.tables = Tables::Postgres(one_for_batches, pool.clone());
+    let node = lab.start(v1("n1").function(blocked).keeps::<Added>()).await;
+    let lock = pool.begin_with("BEGIN; LOCK TABLE commands IN SHARE MODE").await.unwrap();
+    let counts = async |what: &str, query: &'static str, count: i64| {
+        eventually_within(PATIENCE, what, async || lab.tables.count(query).await == count).await;
+    };
+    node.mediator().publish(Noted).timeout(PATIENCE).await.unwrap();
+    let waiting = "SELECT count(*) FROM pg_locks WHERE NOT granted AND relation = 'commands'::regclass";
+    counts("its batch waits", waiting, 1).await;
+
+    publish(&node.mediator(), 1..4).await;
+    assert_eq!(fold(&node).await, Fold::of(1..4));
+    counts("the history goes on", "SELECT count(*) FROM convoke_history", 3).await;
+    lock.rollback().await.unwrap();
+    counts("the blocked one continues", "SELECT count(*) FROM commands", 1).await;
 }

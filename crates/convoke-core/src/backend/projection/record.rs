@@ -4,7 +4,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::StoredProjection;
+use super::{LOCAL_EPOCH, StoredProjection};
 use crate::{
     backend::{
         format::{NewerFormat, RecordFormat, UnknownFields},
@@ -19,6 +19,9 @@ const FORMAT: u64 = 1;
 
 /// The start of the name of the projection that keeps one event type.
 pub(crate) const KEEPER: &str = "history:";
+
+/// The name of a row in the history, which records that a forgotten projection had followed a broker's stream. No event has it.
+pub(crate) const BROKER_MARK: &str = "@broker";
 
 /// A position that can be compared and stored. The default comes before every event.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -92,6 +95,11 @@ impl ProjectionRecord {
         serde_json::to_string(self).expect("the record has only strings and numbers")
     }
 
+    /// Returns `true` if this is the readable record of a projection that follows a broker's stream.
+    pub(crate) fn follows_a_stream(stored: &StoredProjection) -> bool {
+        Self::decode(stored).is_ok_and(|record| record.position.epoch != LOCAL_EPOCH)
+    }
+
     /// For a keeper, returns the number of gaps that no operator has accepted.
     pub(crate) fn open_gaps(&self) -> u64 {
         self.skipped.saturating_sub(self.accepted.unwrap_or(0))
@@ -104,7 +112,7 @@ impl ProjectionRecord {
                 Some(format!("it may lack events up to {since}, from before `keeps` was added"))
             }
             (0, ..) => None,
-            (gaps, ..) => Some(format!("it has {gaps} gaps")),
+            (gaps, ..) => Some(format!("it has {}", counted_gaps(gaps))),
         }
     }
 
@@ -119,6 +127,10 @@ impl ProjectionRecord {
         (self.position, self.obstacle, self.behind_since) = (obstacle.skip_to, None, None);
         self.skipped += 1;
     }
+}
+
+pub(crate) fn counted_gaps(gaps: u64) -> String {
+    format!("{gaps} gap{}", if gaps == 1 { "" } else { "s" })
 }
 
 impl From<Position> for Place {

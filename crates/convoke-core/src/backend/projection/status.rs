@@ -1,9 +1,14 @@
 //! Inspecting and repairing the projections of a service.
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
-use super::{KEEPER, ProjectionKey, ProjectionRecord, ProjectionStore};
+use super::{BROKER_MARK, KEEPER, KeptEvent, Place, ProjectionKey, ProjectionRecord, ProjectionStore};
 use crate::{
     backend::store::{StoreError, StoreErrorKind},
     base::clock::{millis, unix_ms},
@@ -11,6 +16,8 @@ use crate::{
 
 /// How often a change is tried while the projection's node changes the record.
 const CHANGE_TRIES: u32 = 32;
+/// The ID of the row named [`BROKER_MARK`]. It is fixed, so that a history has one such row.
+const BROKER_MARK_ID: Uuid = Uuid::from_u128(0x5c0e_7d41_93ab_4f26_8b17_e2a4_60d9_c3f5);
 
 /// Lists and repairs the projections of one service. It needs no running node.
 #[derive(Clone)]
@@ -44,6 +51,9 @@ pub struct ProjectionStatus {
     pub lag_ms: u64,
     /// The reason why the projection has stopped.
     pub error: Option<String>,
+    /// True if it has stopped at a gap in the stream, which no fix of its handlers can close.
+    #[serde(default)]
+    pub is_at_gap: bool,
     /// The reason why it may lack events, until an operator [accepts](ProjectionAdmin::accept) that.
     #[serde(default)]
     pub incomplete: Option<String>,
@@ -73,6 +83,7 @@ impl ProjectionStatus {
             has_caught_up: record.has_caught_up,
             lag_ms: record.behind_since.map(age).max(stalled).unwrap_or(0),
             error: record.obstacle.as_ref().map(|obstacle| obstacle.problem.clone()),
+            is_at_gap: record.obstacle.as_ref().is_some_and(|obstacle| obstacle.is_gap),
             incomplete: if name.starts_with(KEEPER) {
                 record.incomplete_history()
             } else {
@@ -167,7 +178,14 @@ impl ProjectionAdmin {
     /// Returns an error if the store does not respond, or if a newer release wrote the record.
     pub async fn forget(&self, name: &str) -> Result<bool, StoreError> {
         let key = ProjectionKey::new(&self.scope, name);
-        self.store.load(&key).await?.as_ref().map(ProjectionRecord::check_format).transpose()?;
+        let stored = self.store.load(&key).await?;
+        stored.as_ref().map(ProjectionRecord::check_format).transpose()?;
+        // The record may be the last sign that the service has had events which a node without a broker cannot read.
+        if stored.as_ref().is_some_and(ProjectionRecord::follows_a_stream) {
+            let (unnumbered, now) = (Place::default().into(), SystemTime::now());
+            let mark = KeptEvent::new(unnumbered, BROKER_MARK_ID, BROKER_MARK.into(), now, "{}".into());
+            self.store.append(&self.scope, &[mark]).await?;
+        }
         self.store.remove(&key).await
     }
 }

@@ -76,9 +76,8 @@ impl HistoryWriter {
 
     /// Finds a projection of the service, in any version, that follows a broker's stream.
     pub(super) async fn projection_on_a_stream(&self) -> Option<String> {
-        let follows = |record: ProjectionRecord| record.position.epoch != LOCAL_EPOCH;
-        let mut stored = self.store.list(&self.scope).await.ok()?.into_iter();
-        stored.find(|one| ProjectionRecord::decode(one).is_ok_and(follows)).map(|one| one.name)
+        let stored = self.store.list(&self.scope).await.ok()?;
+        stored.into_iter().find(ProjectionRecord::follows_a_stream).map(|one| one.name)
     }
 
     /// Durably stores events of the in-process bus.

@@ -119,7 +119,7 @@ impl<'a> Writer<'a> {
         match self.projection.load().await? {
             Some(stored) => (self.record, self.version) = stored,
             None if self.projection.was_forgotten() => return Ok(HEARTBEAT),
-            None => self.save(ProjectionRecord::new(&self.projection.names), None).await?,
+            None => self.save(self.projection.new_record().await?, None).await?,
         }
         let (stopped_at, retry_at) = self.retry;
         let backoff = retry_at.saturating_duration_since(Instant::now());
@@ -216,11 +216,17 @@ impl<'a> Writer<'a> {
         let (projection, config) = (self.projection, &self.node.config);
         let beginning = Instant::now();
         let mut batch = projection.store.begin(&projection.key, self.version, config.lease).await?;
+        if matches!(projection.sink, Sink::Handlers(_))
+            && events.len().min(*limit) > 1
+            && !batch.share().await?
+        {
+            *limit = 1;
+        }
         let to_begin = beginning.elapsed();
         let offered = &events[..events.len().min(*limit)];
         let (count, ids) = match &projection.sink {
             Sink::Handlers(handlers) => {
-                self.run_handlers(handlers, &mut *batch, offered, limit, &mut record).await?
+                self.run_handlers(handlers, &mut *batch, offered, &mut record).await?
             }
             Sink::History(history) => {
                 batch.keep(&rows_of(history, projection.names[0], offered)?).await?;
@@ -256,7 +262,6 @@ impl<'a> Writer<'a> {
         handlers: &Handlers,
         batch: &mut dyn ProjectionBatch,
         events: &[FedEvent],
-        limit: &mut usize,
         record: &mut ProjectionRecord,
     ) -> Result<(usize, Vec<Uuid>), Halt> {
         let repeatable = |fed: &FedEvent| {
@@ -268,15 +273,10 @@ impl<'a> Writer<'a> {
         let has_one_writer = self.node.stores.inbox.has_one_writer();
         let until = Instant::now() + batch_time(has_one_writer, self.overhead, self.node.config.lease);
         let (transaction, mut count, mut ids) = (batch.lend(), 0, Vec::new());
-        let mut is_first = true;
         for fed in events {
             let (event, id) =
                 (fed.event.as_ref().map_err(|problem| obstacle(fed, problem))?, repeatable(fed));
             if id.is_none_or(|id| applied.insert(id)) {
-                if !std::mem::take(&mut is_first) && !batch.admit_event() {
-                    *limit = count; // or each further batch would look up the IDs of all remaining events
-                    break;
-                }
                 self.apply(handlers, fed, event, &transaction).await?;
                 ids.extend(id);
                 record.applied += 1;

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tracing::info;
 use uuid::Uuid;
 
-use super::{REPLACE, history::insert_events, key_values, number, session::CleanSession};
+use super::{REPLACE, history::insert_events, key_values, number, session::SessionState};
 use crate::{
     base::{
         error::{ErrorCause, cause, store_error},
@@ -32,6 +32,8 @@ const LOCK_BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::f
 const LONG_BATCH: Duration = Duration::from_millis(10);
 /// The longest such rest.
 const REST_MAX: Duration = Duration::from_millis(250);
+/// After this wait for a connection of the batches, a batch also asks for one of the handlers.
+const BORROW_AFTER: Duration = Duration::from_millis(20);
 
 /// Returns the record's version, whether it could be locked, and its tag. It does not wait, because a lock timeout would apply to
 /// the handlers' statements too.
@@ -58,10 +60,8 @@ pub(super) struct SqlBatch<D: SqlDatabase> {
     /// The hexadecimal prefix of this projection's entries in `convoke_applied`.
     tag: String,
     began: Instant,
-    /// True if this projection's handlers change their session.
-    is_single: bool,
-    /// True if an event has followed another one.
-    has_shared_session: bool,
+    /// The session before the first event, if several events share it.
+    session: Option<SessionState>,
 }
 
 impl<D: SqlDatabase> SqlBatch<D> {
@@ -73,26 +73,11 @@ impl<D: SqlDatabase> SqlBatch<D> {
     ) -> Result<Self, StoreError> {
         stores.require_projection_tables().await?;
         let mut connection = acquire(stores).await.map_err(store_error)?;
-        let (began, state) = (Instant::now(), &stores.inner.projections);
-        if !D::ONE_WRITER && state.clean_session.get().is_none() {
-            let read = CleanSession::of(&mut connection).await;
-            let read = connection.noted(read).map_err(store_error)?;
-            state.clean_session.get_or_init(|| read);
-        }
-        let is_single = state.changing_sessions.lock().contains(key);
+        let began = Instant::now();
         connection.begin(D::begin_batch(idle_max)).await.map_err(store_error)?;
         let tag = lock(&mut connection, key, version).await?;
         let transaction = HandlerTransaction::lending(&stores.inner.transactions, connection);
-        Ok(Self {
-            stores: stores.clone(),
-            transaction,
-            key: key.clone(),
-            version,
-            tag,
-            began,
-            is_single,
-            has_shared_session: false,
-        })
+        Ok(Self { stores: stores.clone(), transaction, key: key.clone(), version, tag, began, session: None })
     }
 
     fn take_connection(&self) -> Result<LaneConnection<D>, StoreError> {
@@ -141,10 +126,9 @@ impl<D: SqlDatabase> SqlBatch<D> {
     ) -> Result<bool, sqlx::Error> {
         let add = self.with_entries(connection, &ADD_APPLIED, applied);
         let add = add.replace("{retention}", &millis(retention).to_string());
-        let clean = self.stores.inner.projections.clean_session.get().filter(|_| self.has_shared_session);
-        let check = clean.map_or("", |clean| &clean.check);
-        let mut rows = execute(connection, format!("{check} {}; {add}", D::DIALECT.end_batch)).await?;
-        Ok(clean.is_none_or(|clean| rows.first_mut().is_some_and(|row| clean.matches(row))))
+        let check = self.session.as_ref().map_or("", |session| &session.check);
+        let rows = execute(connection, format!("{check} {}; {add}", D::DIALECT.end_batch)).await?;
+        Ok(self.session.as_ref().is_none_or(|session| session.is_unchanged(rows)))
     }
 
     async fn write_and_commit(
@@ -180,9 +164,18 @@ impl<D: SqlDatabase> ProjectionBatch for SqlBatch<D> {
         Arc::clone(&self.transaction) as _
     }
 
-    fn admit_event(&mut self) -> bool {
-        self.has_shared_session = !self.is_single;
-        self.has_shared_session
+    fn share(&mut self) -> BoxFuture<'_, Result<bool, StoreError>> {
+        Box::pin(async move {
+            let state = &self.stores.inner.projections;
+            // SQLite has no settings that end with a transaction.
+            if D::ONE_WRITER || state.changing_sessions.lock().contains(&self.key) {
+                return Ok(D::ONE_WRITER);
+            }
+            let mut connection = self.take_connection()?;
+            let session = SessionState::read(&mut connection, &state.session_check).await;
+            self.session = self.give_back(connection, session)?;
+            Ok(self.session.is_some())
+        })
     }
 
     fn keep<'a>(&'a mut self, events: &'a [KeptEvent]) -> BoxFuture<'a, Result<(), StoreError>> {
@@ -238,23 +231,32 @@ impl<D: SqlDatabase> Drop for SqlBatch<D> {
     }
 }
 
-/// Waits for a connection. Where there is only one writer, a batch queues with the handlers' background work.
+/// Waits for a connection of the batches or of the handlers. Blocked projections can hold the former, and handlers that wait
+/// for this batch the latter.
 async fn acquire<D: SqlDatabase>(stores: &Stores<D>) -> Result<LaneConnection<D>, sqlx::Error> {
-    let (inner, lane) = (&stores.inner, &stores.inner.lanes.batches);
+    let (inner, lanes) = (&stores.inner, &stores.inner.lanes);
     // The queue alone would let only one command through between two batches.
     let rests_until = *inner.projections.rests_until.lock();
     if let Some(until) = rests_until.filter(|until| *until > Instant::now()) {
         sleep_until(until).await;
     }
     let by = queue_deadline::<D>();
-    let turns = if D::ONE_WRITER {
-        lane.wait(by, inner.transactions.handler_turns.take_for_batch()).await?
-    } else {
-        [None, None, None]
+    let borrow = async {
+        let turns = lanes.handlers.wait(by, inner.transactions.handler_turns.take_for_batch()).await?;
+        inner.transactions.shared.end_parked();
+        let mut connection = lanes.handlers.acquire(by).await?;
+        connection.handler_turns = turns;
+        Ok::<_, sqlx::Error>(connection)
     };
-    inner.transactions.shared.end_parked();
-    let mut connection = lane.acquire(by).await?;
-    connection.handler_turns = turns;
+    let mut connection = if D::ONE_WRITER {
+        borrow.await?
+    } else {
+        tokio::select! {
+            biased;
+            own = lanes.batches.acquire(by) => own?,
+            Ok(borrowed) = async { sleep(BORROW_AFTER).await; borrow.await } => borrowed,
+        }
+    };
     connection.schema = inner.server.get().and_then(|server| server.schema.clone());
     Ok(connection)
 }

@@ -2,6 +2,11 @@
 //!
 //! Nothing is reset, because Postgres cannot list the custom variables that the pool's hooks have set. A projection whose
 //! handlers leave something gets a transaction for each event instead.
+//!
+//! The state is read before the first event of a batch and after the last, because other projections and handlers use the same
+//! connections. A read after each event would cost a round trip, so a value that is set and restored shows only in [`STATEMENTS`].
+use std::sync::OnceLock;
+
 use crate::{
     database::{SqlDatabase, StoredRow},
     pool::connection::LaneConnection,
@@ -9,17 +14,20 @@ use crate::{
 
 use super::batch::execute;
 
-/// The parts of a session's state: settings, roles, temporary objects, statements that may use a custom variable such as
-/// `app.tenant`, and writes whose constraints wait for the commit.
+/// The parts of a session's state: settings, roles, temporary objects and their rows, and writes whose constraints wait for the
+/// commit. The counts of rows can include earlier transactions.
 const STATE: &str = r"
     (SELECT string_agg(name || '=' || setting, ',' ORDER BY name)
         FROM pg_settings WHERE source = 'session' AND name !~ '^(idle_in_)?transaction_'),
     session_user, current_user,
-    (SELECT count(*) FROM pg_depend WHERE refclassid = 'pg_namespace'::regclass AND refobjid = pg_my_temp_schema()),
-    (SELECT count(*) FROM pg_prepared_statements
-        WHERE statement ~* $$^\s*SET\s|set_config|current_setting$$ AND statement !~ 'convoke_'),
-    EXISTS (SELECT FROM pg_trigger WHERE tginitdeferred AND pg_stat_get_xact_tuples_inserted(tgrelid)
-        + pg_stat_get_xact_tuples_updated(tgrelid) + pg_stat_get_xact_tuples_deleted(tgrelid) > 0)";
+    (SELECT sum(1 + pg_stat_get_xact_tuples_inserted(objid))
+        FROM pg_depend WHERE refclassid = 'pg_namespace'::regclass AND refobjid = pg_my_temp_schema()),
+    (SELECT sum(pg_stat_get_xact_tuples_inserted(tgrelid) + pg_stat_get_xact_tuples_updated(tgrelid)
+        + pg_stat_get_xact_tuples_deleted(tgrelid)) FROM pg_trigger WHERE tginitdeferred)";
+
+/// Returns how often each prepared statement has run that may change a setting, or use a custom variable such as `app.tenant`.
+const STATEMENTS: &str = r"SELECT concat(name, '=', generic_plans + custom_plans) FROM pg_prepared_statements
+    WHERE statement ~* $$^\s*SET\s|set_config|current_setting$$";
 
 /// Returns an expression for each custom variable that the schema names. The OIDs are those of `current_setting`, and the
 /// first one of a user's object.
@@ -34,25 +42,40 @@ const VARIABLES: &str = r#"WITH sources (source) AS (
     FROM sources, regexp_matches(source,
         $$(?:(?:set_config|current_setting)\s*\(\s*'|\mSET\s+(?:LOCAL\s+|SESSION\s+)?"?)(\w+\.[\w.]+)$$, 'gi') AS found"#;
 
-/// The state of a connection on which no handler has run.
-pub(super) struct CleanSession {
-    /// The statement whose row [`matches`](Self::matches) judges.
+/// The state of a batch's session before its first event.
+pub(super) struct SessionState {
+    /// The statement whose rows [`is_unchanged`](Self::is_unchanged) judges.
     pub(super) check: String,
-    state: String,
+    rows: Vec<String>,
 }
 
-impl CleanSession {
-    pub(super) async fn of<D: SqlDatabase>(connection: &mut LaneConnection<D>) -> Result<Self, sqlx::Error> {
-        let mut text = async |statement: String| {
-            let row = execute(connection, statement).await?.pop();
-            row.map(|mut row| row.text(0)).ok_or(sqlx::Error::RowNotFound)
+impl SessionState {
+    /// Returns `None` if the connection has no statement cache, so that the server would not list the handlers' statements.
+    pub(super) async fn read<D: SqlDatabase>(
+        connection: &mut LaneConnection<D>,
+        check: &OnceLock<String>,
+    ) -> Result<Option<Self>, sqlx::Error> {
+        if !D::has_cached_statements(connection) {
+            return Ok(None);
+        }
+        let check = match check.get() {
+            Some(check) => check,
+            None => {
+                let variables = texts(execute(connection, VARIABLES.to_owned()).await?).concat();
+                check.get_or_init(|| {
+                    format!("SELECT concat_ws('|', {STATE}){variables} UNION ALL {STATEMENTS};")
+                })
+            }
         };
-        let variables = text(VARIABLES.to_owned()).await?;
-        let check = format!("SELECT concat_ws('|', {STATE}){variables};");
-        Ok(Self { state: text(check.clone()).await?, check })
+        Ok(Some(Self { rows: texts(execute(connection, check.clone()).await?), check: check.clone() }))
     }
 
-    pub(super) fn matches(&self, checked: &mut StoredRow) -> bool {
-        checked.text(0) == self.state
+    /// A row may be missing, because the cache evicts statements.
+    pub(super) fn is_unchanged(&self, checked: Vec<StoredRow>) -> bool {
+        texts(checked).iter().all(|row| self.rows.contains(row))
     }
+}
+
+fn texts(rows: Vec<StoredRow>) -> Vec<String> {
+    rows.into_iter().map(|mut row| row.text(0)).collect()
 }

@@ -6,7 +6,7 @@ use super::{
     verdict::{Coverage, bridge},
 };
 use crate::{
-    backend::projection::{HistoryPage, KEEPER, Place, ProjectionKey, ProjectionRecord},
+    backend::projection::{HistoryPage, KEEPER, Place, ProjectionKey, ProjectionRecord, counted_gaps},
     runtime::{
         node::NodeInner,
         projection::{
@@ -59,7 +59,8 @@ pub(super) async fn note_gaps(projection: &Projection, record: &mut ProjectionRe
     }
     if gaps > 0 {
         record.skipped += gaps;
-        record.incomplete = Some(format!("it may lack events: it was built from a history with {gaps} gaps"));
+        record.incomplete =
+            Some(format!("it may lack events: it was built from a history with {}", counted_gaps(gaps)));
     }
     Ok(())
 }
