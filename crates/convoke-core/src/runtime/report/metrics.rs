@@ -110,6 +110,8 @@ fn health_gauge(
 
 /// Checks a node's health periodically until it stops.
 async fn ask(node: Weak<NodeInner>, last_health: LastHealth) {
+    // The first checks come sooner, so that the problems of a normal start do not stay in the gauges.
+    let mut pause = ASK_EVERY / 16;
     while let Some(asked) = node.upgrade() {
         if asked.is_stopping() {
             break;
@@ -117,7 +119,8 @@ async fn ask(node: Weak<NodeInner>, last_health: LastHealth) {
         let health = asked.health().await;
         drop(asked); // the pause must not keep the node alive
         *last_health.lock() = Some(health);
-        sleep(ASK_EVERY).await;
+        sleep(pause).await;
+        pause = ASK_EVERY.min(pause * 2);
     }
     *last_health.lock() = None;
 }
