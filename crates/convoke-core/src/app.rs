@@ -19,7 +19,7 @@ use tower_service::Service as TowerService;
 use crate::{
     BoxError,
     backend::{coordinator::Coordinator, forward::Forwarder, stores::Stores, transport::Transport},
-    config::Config,
+    config::{Config, edition::Edition},
     handler::{
         Handlers,
         behavior::{self, Answer, Behavior, Delivery, NextService, Wrap},
@@ -66,6 +66,7 @@ pub struct App {
     name: String,
     node: Option<String>,
     config: Config,
+    edition: Edition,
     transport: Option<Arc<dyn Transport>>,
     coordinator: Option<Arc<dyn Coordinator>>,
     forwarder: Option<Arc<dyn Forwarder>>,
@@ -103,6 +104,7 @@ impl App {
             name: name.into(),
             node: None,
             config: Config::default(),
+            edition: Edition::Original,
             transport: None,
             coordinator: None,
             forwarder: None,
@@ -125,6 +127,20 @@ impl App {
         }
     }
 
+    /// Chooses the defaults and checks of an edition. The only one is 2027, and new programs should use it.
+    ///
+    /// Without an edition, a program keeps the defaults of version 0.1.2, and likely mistakes are warnings instead
+    /// of errors. Nodes with and without an edition can run together. Another year fails [`build`](Self::build).
+    #[must_use]
+    pub fn edition(mut self, year: u16) -> Self {
+        match Edition::of_year(year) {
+            Some(edition) => self.edition = edition,
+            None => self.problems.push(format!("there is no edition {year}: use `.edition(2027)`")),
+        }
+        self.edition.apply_to(&mut self.config);
+        self
+    }
+
     /// Sets the node's ID, which may contain letters, digits, `-` and `_`. Default: the host name.
     ///
     /// Keep the ID stable across restarts. The node uses it to receive the events that were published while
@@ -139,6 +155,7 @@ impl App {
     #[must_use]
     pub fn config(mut self, config: Config) -> Self {
         self.config = config;
+        self.edition.apply_to(&mut self.config);
         self
     }
 

@@ -1,10 +1,12 @@
 #[cfg(feature = "figment")]
 pub mod config_file;
+pub(crate) mod edition;
 pub(crate) mod finding;
 pub(crate) mod profile;
 
 use std::time::Duration;
 
+use self::edition::Edition;
 use crate::message::codec::Limits;
 
 /// The configuration of a node. The defaults suit a small service.
@@ -87,6 +89,9 @@ pub struct Config {
     pub outbox_sweep: Duration,
     /// The limits on decoded payloads.
     pub limits: Limits,
+    /// The edition whose defaults have been applied.
+    #[serde(skip)]
+    pub(crate) edition: Edition,
 }
 
 impl Default for Config {
@@ -112,6 +117,7 @@ impl Default for Config {
             outbox_max: 100_000,
             outbox_sweep: Duration::from_secs(2),
             limits: Limits::default(),
+            edition: Edition::Original,
         }
     }
 }

@@ -68,6 +68,7 @@ impl From<BuildError> for Error {
 }
 
 pub(super) fn build(mut app: App) -> Result<Built, BuildError> {
+    app.edition.apply_to(&mut app.config);
     let missing_state = wire(&mut app);
     let scheduled = scheduled(&mut app);
     let node = app.node.take().unwrap_or_else(machine_name);
