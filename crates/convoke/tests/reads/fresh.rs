@@ -30,7 +30,7 @@ async fn stale_reads(nodes: &[Node], round: i64, has_table: bool) -> usize {
         let add = Add { key: caller % 2 * caller, number: round * CALLERS + caller + 1 };
         let send_and_ask = async |from, at| {
             let (from, at) = (node(from), node(at));
-            // A store that is overloaded by the burst rejects the command, and the caller retries under its key.
+            // A store that is overloaded by the burst fails the claim or the commit, and the caller retries under its key.
             eventually_within(PATIENCE, "the command is answered", async || {
                 match from
                     .send(add.clone())
@@ -40,6 +40,7 @@ async fn stale_reads(nodes: &[Node], round: i64, has_table: bool) -> usize {
                     .await
                 {
                     Err(SendError::Unavailable(reason)) => Err(reason),
+                    Err(SendError::Faulted(reason)) if reason.contains("became free in time") => Err(reason),
                     sent => Ok(sent),
                 }
             })
