@@ -1,4 +1,5 @@
 mod check;
+mod groups;
 mod live;
 mod read_models;
 mod start;
@@ -82,6 +83,7 @@ pub struct App {
     awaited: HashSet<&'static str>,
     kept: Vec<KeptType>,
     by_hand: HashSet<TypeId>,
+    groups: groups::GroupDeclarations,
     functions: Vec<(TypeId, &'static str, &'static Location<'static>)>,
     discover: Discover,
     expected: Vec<ExpectedMessage>,
@@ -120,6 +122,7 @@ impl App {
             awaited: HashSet::new(),
             kept: Vec::new(),
             by_hand: HashSet::new(),
+            groups: groups::GroupDeclarations::default(),
             functions: Vec::new(),
             discover: Discover::Nothing,
             expected: Vec::new(),

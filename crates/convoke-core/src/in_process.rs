@@ -331,6 +331,13 @@ impl Transport for InProcess {
         })
     }
 
+    fn prepare_groups<'a>(
+        &'a self,
+        plan: &'a crate::backend::transport::GroupPlan,
+    ) -> BoxFuture<'a, Result<(), TransportError>> {
+        Box::pin(async move { consumer::prepare_groups(&self.bus, &self.open_membership()?.identity, plan) })
+    }
+
     fn consume(
         &self,
         spec: ConsumeSpec,

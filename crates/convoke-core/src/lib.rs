@@ -24,6 +24,7 @@ mod schedule;
 mod workflow;
 
 pub use app::App;
+pub use backend::transport::GroupStart;
 pub use backend::{
     coordinator::leadership::{Fence, LeaderInfo, Leadership, NotLeader},
     stores::Stores,

@@ -23,6 +23,7 @@ mod resume;
 mod selection;
 mod session;
 mod settling;
+mod starts;
 mod unkeyed;
 
 use std::{
@@ -58,6 +59,7 @@ use selection::TypePositions;
 pub(crate) use selection::{GroupRewind, GroupSelection};
 pub(crate) use session::SessionEnd;
 pub(crate) use settling::Settling;
+pub(crate) use starts::{GroupStarts, TypeStart, TypeStarts};
 
 /// Pauses before a consumer that could not be attached is tried again.
 const ATTACH_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
@@ -110,6 +112,7 @@ struct AttachedConsumer {
     /// Only the event stream drops messages that were not read.
     position: Option<ReadPosition>,
     handled: TypePositions,
+    starts: TypeStarts,
     /// Events before this one were acknowledged, and come again because the checkpoint lacks them.
     acknowledged: u64,
     /// The most messages that the server allows in one pull.
@@ -182,24 +185,10 @@ impl EventConsumer {
         format!("{} of {}", self.name, self.names.stream(self.source))
     }
 
-    /// Waits until the stream is there. `false` when the node leaves or cannot go on.
+    /// Waits until the stream is there and the groups' starts are known. `false` when the node leaves or cannot go on.
     pub(crate) async fn streams_ready(&self) -> bool {
-        let mut standing = self.server.health.watch();
-        let mut link = self.server.link.watch();
-        loop {
-            match &*standing.borrow_and_update() {
-                ServerStanding::Ready if self.server.link.is_connected() => return true,
-                ServerStanding::Failed(_) => return false,
-                _ => {}
-            }
-            let changed = tokio::select! {
-                changed = standing.changed() => changed,
-                changed = link.changed() => changed,
-                () = self.server.work.leaving.cancelled() => return false,
-            };
-            if changed.is_err() {
-                return false;
-            }
-        }
+        let server = &self.server;
+        server.streams_ready().await
+            && server.work.leaving.run_until_cancelled(server.starts.known()).await.is_some()
     }
 }

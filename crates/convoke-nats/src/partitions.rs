@@ -11,6 +11,7 @@ mod assign;
 mod assignment;
 mod members;
 mod membership;
+mod preparation;
 mod rebalance;
 
 pub use admin::{ConsumerGroups, GroupStatus, RewoundGroup};

@@ -12,6 +12,7 @@ use crate::{
         health::{ServerStanding, TransportVitals},
         request::RequestInbox,
     },
+    consumer::GroupStarts,
     jetstream::{clock::BrokerClock, stream_limits::StreamLimits},
     jobs::JobState,
     publisher::StreamPublisher,
@@ -28,6 +29,7 @@ pub(crate) struct ServerAccess {
     pub(crate) jobs: Arc<JobState>,
     pub(crate) limits: Arc<StreamLimits>,
     pub(crate) clock: Arc<BrokerClock>,
+    pub(crate) starts: GroupStarts,
     _lame_duck: Arc<AbortOnDropHandle<()>>,
 }
 
@@ -52,7 +54,29 @@ impl ServerAccess {
             jobs: Arc::new(JobState::new()),
             limits: Arc::default(),
             clock: Arc::default(),
+            starts: GroupStarts::new(),
         })
+    }
+
+    /// Waits until the streams are there. `false` when the node leaves or cannot go on.
+    pub(crate) async fn streams_ready(&self) -> bool {
+        let mut standing = self.health.watch();
+        let mut link = self.link.watch();
+        loop {
+            match &*standing.borrow_and_update() {
+                ServerStanding::Ready if self.link.is_connected() => return true,
+                ServerStanding::Failed(_) => return false,
+                _ => {}
+            }
+            let changed = tokio::select! {
+                changed = standing.changed() => changed,
+                changed = link.changed() => changed,
+                () = self.work.leaving.cancelled() => return false,
+            };
+            if changed.is_err() {
+                return false;
+            }
+        }
     }
 
     /// Stops the node's work and writes if a check of the storage format has failed for good. Returns the same error.

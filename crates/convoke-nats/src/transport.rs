@@ -478,6 +478,12 @@ impl convoke_core::backend::transport::Transport for Transport {
     fn serve(&self, spec: ServeSpec, serve: Arc<dyn Serve>) -> BoxFuture<'_, Result<(), TransportError>> {
         Box::pin(self.join(spec, serve))
     }
+    fn prepare_groups<'a>(
+        &'a self,
+        plan: &'a convoke_core::backend::transport::GroupPlan,
+    ) -> BoxFuture<'a, Result<(), TransportError>> {
+        Box::pin(self.start_groups(plan))
+    }
     fn consume(
         &self,
         spec: ConsumeSpec,

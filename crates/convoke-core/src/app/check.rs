@@ -71,6 +71,7 @@ pub(super) fn build(mut app: App) -> Result<Built, BuildError> {
     app.edition.apply_to(&mut app.config);
     let missing_state = wire(&mut app);
     let scheduled = scheduled(&mut app);
+    let groups = super::groups::plan(&mut app);
     let node = app.node.take().unwrap_or_else(machine_name);
     let mut problems = std::mem::take(&mut app.problems);
     problems.extend(app.config.problems());
@@ -114,6 +115,7 @@ pub(super) fn build(mut app: App) -> Result<Built, BuildError> {
         health_checks,
         registered,
         scheduled,
+        groups,
         wraps,
         carried,
         tenant_header: app.tenant_header,

@@ -8,7 +8,7 @@ use futures_util::future::try_join_all;
 use tokio::{sync::watch, task::JoinSet};
 use tracing::{debug, info, warn};
 
-use super::read_models;
+use super::{groups, read_models};
 use crate::{
     BoxFuture,
     backend::{
@@ -16,7 +16,7 @@ use crate::{
         pairing::PairingSides,
         report::NodeInspector,
         stores::Stores,
-        transport::{ConsumeSpec, NodeIdentity, ServeSpec, Subscription, Transport},
+        transport::{ConsumeSpec, GroupPlan, NodeIdentity, ServeSpec, Subscription, Transport},
     },
     base::log_limit::OutageLines,
     config::Config,
@@ -56,6 +56,7 @@ pub struct Built {
     pub(super) health_checks: Vec<HealthCheck>,
     pub(super) registered: Vec<RegisteredHandler>,
     pub(super) scheduled: Vec<ScheduledHandler>,
+    pub(super) groups: GroupPlan,
     pub(super) wraps: Vec<Wrap>,
     pub(super) carried: Vec<String>,
     pub(super) tenant_header: Option<String>,
@@ -173,9 +174,7 @@ impl Built {
         let forwarded = inner.forwarded.get_or_init(|| ForwardedAnswer::requests(&inner));
         // From here on a failure drops the node, and with it whatever was joined so far.
         let mut node = Node::new(inner.clone(), pairing);
-        for (subscription, handlers) in consumers {
-            consume(&inner, subscription, handlers).await?;
-        }
+        consume_all(&inner, consumers, &self.groups).await?;
         serve(&inner, requests).await?;
         if let Some(leading) = &inner.leading {
             inner.transport.serve_node(Arc::new(ForwardedAnswer(inner.clone()))).await?;
@@ -247,15 +246,32 @@ fn fresh_views(endpoints: &[Arc<HandlerEndpoint>]) -> Option<FreshViews> {
         .then(|| FreshViews::new(names.into_iter().collect()))
 }
 
+/// Starts the node's consumers, unless a group must choose its start first.
+async fn consume_all(
+    inner: &Arc<NodeInner>,
+    consumers: Vec<(Subscription, ByName)>,
+    plan: &GroupPlan,
+) -> Result<(), Error> {
+    if !plan.groups.is_empty() {
+        inner.transport.prepare_groups(plan).await?;
+    }
+    for (subscription, handlers) in consumers {
+        consume(inner, subscription, handlers, plan).await?;
+    }
+    Ok(())
+}
+
 /// Starts the consumer of a subscription.
 async fn consume(
     inner: &Arc<NodeInner>,
     subscription: Subscription,
     handlers: HashMap<&'static str, Vec<Arc<HandlerEndpoint>>>,
+    plan: &GroupPlan,
 ) -> Result<(), Error> {
     let (names, in_flight_max) = (handlers.keys().copied().collect(), inner.config.in_flight_max);
     let spec = ConsumeSpec { subscription: subscription.clone(), names, in_flight_max };
-    let consumer = Arc::new(ConsumerHandlers::new(inner.clone(), subscription, handlers));
+    let consumer = ConsumerHandlers::new(inner.clone(), subscription, handlers);
+    let consumer = Arc::new(consumer.claiming_as(|group| groups::claims_name(plan, group)));
     inner.transport.consume(spec, Arc::new(ConsumerService(consumer))).await?;
     Ok(())
 }

@@ -4,6 +4,7 @@ mod catch_up;
 mod consume;
 mod delayed;
 mod error;
+mod groups;
 mod message;
 mod partition;
 mod reader;
@@ -42,6 +43,7 @@ pub use catch_up::CatchUpRounds;
 pub use consume::{Consume, ConsumeSpec, Settled, Subscription};
 pub use delayed::{Cancellation, DelayedCommand, DelayedPage};
 pub use error::{TransportError, TransportErrorKind};
+pub use groups::{AddedType, GroupPlan, GroupStart, KnownGroup, KnownGroups};
 pub use message::{Incoming, Outgoing, Receipt};
 pub use partition::{PARTITION_UNKEYED, PARTITIONS, partition_of};
 pub use reader::{EventRange, EventReader, ReadEvent};
@@ -264,6 +266,12 @@ pub trait Transport: Any + Send + Sync {
     }
     /// Joins the queue group of a command or a query.
     fn serve(&self, spec: ServeSpec, serve: Arc<dyn Serve>) -> BoxFuture<'_, Result<(), TransportError>>;
+    /// Fixes where the node's groups start, or fails if one must choose. It precedes every [`consume`](Self::consume).
+    ///
+    /// The default lets groups start only at the oldest event, and recognizes no renamed group. A wrapper forwards this method.
+    fn prepare_groups<'a>(&'a self, plan: &'a GroupPlan) -> BoxFuture<'a, Result<(), TransportError>> {
+        Box::pin(std::future::ready(plan.check_starts_at_oldest()))
+    }
     /// Starts a consumer of events.
     fn consume(
         &self,

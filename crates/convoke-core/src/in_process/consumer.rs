@@ -1,3 +1,5 @@
+mod starts;
+
 use std::{
     collections::HashSet,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -24,6 +26,8 @@ use crate::{
         PARTITION_UNKEYED, Position, Settled, StreamGap, StreamNotice, Subscription,
     },
 };
+
+pub(super) use starts::prepare_groups;
 
 /// The longest time that an event whose handling panicked stays away: it may panic again.
 const PANIC_PAUSE: Duration = Duration::from_secs(1);
@@ -94,6 +98,9 @@ pub(super) fn start(
         cursor.readers.insert(id);
         in_flight = cursor.in_flight.clone();
         let next = cursor.next;
+        for name in &names {
+            cursor.versions.history.reads(&membership.identity, &spec.subscription, name, 0);
+        }
         let skipped = if in_partitions {
             cursor.versions.join(id, &names, consume.handlers().into_iter().collect())
         } else {
@@ -104,7 +111,8 @@ pub(super) fn start(
         {
             consume.notice(StreamNotice::Gap(StreamGap::Expired { first, last: log.first() - 1 }));
         }
-        for (sequence, partition) in skipped.into_iter().flat_map(|(name, first)| log.find(name, first..next))
+        for (sequence, partition) in
+            skipped.into_iter().flat_map(|(name, first)| log.find(name, first.min(next)..next))
         {
             cursor.queue(sequence, partition);
         }
@@ -207,6 +215,9 @@ impl BusReader {
             } else {
                 let (sequence, event) = self.read_on(cursor)?;
                 let Outgoing { name, partition, .. } = event.1;
+                if cursor.versions.history.skips(name, sequence) {
+                    continue;
+                }
                 let is_keyed = self.in_partitions && partition != PARTITION_UNKEYED;
                 if self.names.contains(name) && !is_keyed && cursor.versions.is_for(self.id, name) {
                     return Some(self.taken(sequence, event, None));

@@ -1,12 +1,13 @@
 //! The event types that the members of a group handle, which differ during a deployment.
 use std::{
     borrow::Cow,
-    collections::{BTreeSet, HashMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
 };
 
 use super::log::BusLog;
+use crate::backend::transport::{NodeIdentity, Subscription};
 
-/// The wire names of each member of a group. Empty for other subscriptions.
+/// The wire names of each member of a group. Other subscriptions have only a history.
 #[derive(Debug, Default, Clone)]
 pub(super) struct GroupVersions {
     names: HashMap<u64, HashSet<&'static str>>,
@@ -14,6 +15,38 @@ pub(super) struct GroupVersions {
     is_mixed: bool,
     /// For each name, the first event that was skipped because no member had a handler for it.
     skipped: HashMap<&'static str, u64>,
+    pub(super) history: ReadingHistory,
+}
+
+/// What any version of a subscription has read, which outlasts its nodes.
+#[derive(Debug, Default, Clone)]
+pub(super) struct ReadingHistory {
+    pub(super) service: String,
+    pub(super) group: Option<String>,
+    /// For each wire name, the first sequence number to handle.
+    pub(super) starts: BTreeMap<&'static str, u64>,
+    pub(super) handlers: BTreeSet<String>,
+    /// The highest of the starts, so that later events need no lookup.
+    latest_start: u64,
+}
+
+impl ReadingHistory {
+    /// Notes a wire name. A name that is known keeps its start.
+    pub(super) fn reads(
+        &mut self,
+        node: &NodeIdentity,
+        subscription: &Subscription,
+        name: &'static str,
+        first: u64,
+    ) {
+        self.service.clone_from(&node.service);
+        self.group = if let Subscription::Group(group) = subscription { Some(group.clone()) } else { None };
+        self.latest_start = self.latest_start.max(*self.starts.entry(name).or_insert(first));
+    }
+
+    pub(super) fn skips(&self, name: &str, sequence: u64) -> bool {
+        sequence < self.latest_start && self.starts.get(name).is_some_and(|first| sequence < *first)
+    }
 }
 
 impl GroupVersions {
@@ -26,9 +59,12 @@ impl GroupVersions {
     ) -> Vec<(&'static str, u64)> {
         self.is_mixed |= self.names.values().any(|other| other != names);
         self.is_mixed |= self.handlers.values().any(|other| *other != handlers);
+        self.history.handlers.extend(handlers.iter().cloned());
         self.handlers.insert(reader, handlers);
         self.names.insert(reader, names.clone());
-        self.skipped.extract_if(|name, _| names.contains(name)).collect()
+        let start = |name| self.history.starts.get(name).copied().unwrap_or(0);
+        let skipped = self.skipped.extract_if(|name, _| names.contains(name));
+        skipped.map(|(name, first)| (name, first.max(start(name)))).collect()
     }
 
     pub(super) fn leave(&mut self, reader: u64) {
@@ -43,6 +79,10 @@ impl GroupVersions {
     pub(super) fn skip(&mut self, name: &'static str, sequence: u64) {
         let first = self.skipped.entry(name).or_insert(sequence);
         *first = sequence.min(*first);
+    }
+
+    pub(super) fn first_skipped(&self, name: &str) -> Option<u64> {
+        self.skipped.get(name).copied()
     }
 
     /// The members that handle a name, except those whose handlers are only part of another one's.

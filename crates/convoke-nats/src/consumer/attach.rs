@@ -78,6 +78,7 @@ impl EventConsumer {
             epoch: stream.epoch(),
             position: Some(ReadPosition::new(start, kept, info.num_pending, shared)),
             handled: TypePositions::of(info),
+            starts: self.starts(),
             acknowledged: 0,
             batch_max: consumer_limits::batch_max(&info.config),
             ack_wait: declaration::ack_wait(&info.config),
@@ -161,11 +162,15 @@ impl EventConsumer {
         self.server.requests.delete_consumer(stream, name).await.map_err(|error| self.failed(&error))
     }
 
-    /// Starts at the beginning: a work queue holds only what is to be done, and a group's claims drop the repeats.
+    /// Starts at the beginning, or at a group's start. A work queue holds only what is to be done, and claims drop repeats.
     async fn create(&self, stream: &str) -> Result<ConsumerInfo, Error> {
         self.check_namespace().await?;
         let mut config = self.config();
         config["deliver_policy"] = "all".into();
+        if let first @ 2.. = self.first_wanted(&self.wanted()).await? {
+            config["deliver_policy"] = "by_start_sequence".into();
+            config["opt_start_seq"] = first.into();
+        }
         self.write(stream, &self.name, config, "create").await
     }
 

@@ -1,9 +1,12 @@
 //! Decides where a group's next consumer starts, when event types are added, removed or rewound.
 //!
-//! Each type has its own position. An added type starts where the group last stopped reading it, or at the beginning of the
-//! stream. The consumer starts at the lowest position, and events of the other types are acknowledged unhandled up to theirs.
+//! Each type has its own position. An added type starts where the group last stopped reading it, or at the group's
+//! start. The consumer starts at the lowest position, and events of the other types are acknowledged unhandled up to theirs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    slice,
+};
 
 use convoke_core::backend::transport::{StreamGap, StreamNotice};
 use serde::{Deserialize, Serialize};
@@ -62,6 +65,16 @@ impl TypePositions {
     }
 }
 
+impl ConsumerInfo {
+    /// For each type that it reads or has read, the first sequence number that may be unsettled in a stream that ends before `end`.
+    pub(crate) fn unsettled_from(&self, subjects: &NodeSubjects, end: u64) -> BTreeMap<String, u64> {
+        let next = if self.waiting() == 0 { end } else { self.next_unacknowledged() };
+        let mut positions: BTreeMap<String, u64> = self.metadata(UNREAD_FROM).unwrap_or_default();
+        positions.extend(names_of(self, subjects).into_iter().map(|name| (name.to_owned(), next)));
+        positions
+    }
+}
+
 impl GroupSelection {
     /// The sequence number to go back to, if this consumer has not done so yet.
     pub(crate) fn pending_rewind(&self, info: &ConsumerInfo) -> Option<u64> {
@@ -100,6 +113,8 @@ impl GroupSelection {
             start = self.first_unhandled(consumer, &positions, next).await?.max(start);
             let is_valid = start == next && back_to.is_none();
             read_until = previous.read_until().unwrap_or(stream.state.last_seq) * u64::from(is_valid);
+        } else {
+            start = consumer.first_wanted(&self.names).await?.max(start);
         }
         // A type that is read and has no entry is at the consumer's own position. One that is not read is at the beginning.
         let implied = |name: &String| if self.names.contains(name) { start } else { stream.first_kept() };
@@ -154,6 +169,7 @@ impl GroupSelection {
         let mut first = next;
         for name in &self.names {
             let position = positions.get(name).copied().unwrap_or(1);
+            let position = consumer.first_wanted(slice::from_ref(name)).await?.max(position);
             for subject in consumer.names.stored_in(StreamSource::Events, partitions, name) {
                 if position < first {
                     let found = consumer

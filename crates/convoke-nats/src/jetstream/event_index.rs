@@ -1,6 +1,6 @@
 //! Looks up events in their stream by sequence number, subject and time.
 
-use std::{ops::Range, time::SystemTime};
+use std::{collections::HashMap, ops::Range, time::SystemTime};
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -24,6 +24,22 @@ impl EventIndex<'_> {
     pub(crate) async fn info(&self) -> Result<StreamInfo, ApiError> {
         let verb = format!("STREAM.INFO.{}", self.names.stream(StreamSource::Events));
         self.requests.api(&verb, &Value::Null).await
+    }
+
+    /// The number of stored events with this wire name.
+    pub(crate) async fn count(&self, name: &str) -> Result<u64, ApiError> {
+        #[derive(Deserialize)]
+        struct Info {
+            state: State,
+        }
+        #[derive(Deserialize)]
+        struct State {
+            subjects: Option<HashMap<String, u64>>,
+        }
+        let verb = format!("STREAM.INFO.{}", self.names.stream(StreamSource::Events));
+        let filter = json!({"subjects_filter": self.names.stored_in_all(StreamSource::Events, name)});
+        let Info { state } = self.requests.api(&verb, &filter).await?;
+        Ok(state.subjects.unwrap_or_default().values().sum())
     }
 
     /// The sequence number and timestamp of the first event at or after `sequence`.

@@ -147,10 +147,8 @@ impl ConsumerGroups {
 
     /// The consumers of the event stream that are in use, by service and group.
     async fn consumers(&self) -> Result<BTreeMap<(String, String), Vec<ConsumerInfo>>, Error> {
-        let verb = format!("CONSUMER.LIST.{}", self.names.stream(StreamSource::Events));
-        let all = self.server.requests.list_consumers::<ConsumerInfo>(&verb, PAGES_MAX).await;
         let mut groups = BTreeMap::<_, Vec<_>>::new();
-        for info in all.map_err(unreadable)?.into_iter().filter(|info| !info.is_retired()) {
+        for info in self.all_consumers().await? {
             if let Some((service, group)) =
                 info.name.split('=').next().and_then(|name| name.split_once("__group__"))
             {
@@ -160,6 +158,13 @@ impl ConsumerGroups {
         Ok(groups)
     }
 
+    /// The consumers of the event stream that are in use.
+    pub(super) async fn all_consumers(&self) -> Result<Vec<ConsumerInfo>, Error> {
+        let verb = format!("CONSUMER.LIST.{}", self.names.stream(StreamSource::Events));
+        let all = self.server.requests.list_consumers::<ConsumerInfo>(&verb, PAGES_MAX).await;
+        Ok(all.map_err(unreadable)?.into_iter().filter(|info| !info.is_retired()).collect())
+    }
+
     async fn record(&self, service: &str, group: &str) -> Result<Option<(u64, PartitionAssignment)>, Error> {
         let subject = NodeSubjects::of_service(&self.names.namespace, service)?.assignment_record(group);
         let Some(record) = self.records().latest(&subject).await? else { return Ok(None) };
@@ -167,16 +172,16 @@ impl ConsumerGroups {
         Ok(assignment.map(|assignment| (record.revision, assignment)))
     }
 
-    fn records(&self) -> NodeRecords {
+    pub(super) fn records(&self) -> NodeRecords {
         NodeRecords::new(&self.server.link, &self.server.requests, &self.names.nodes_bucket())
     }
 
-    fn events(&self) -> EventIndex<'_> {
+    pub(super) fn events(&self) -> EventIndex<'_> {
         EventIndex { requests: &self.server.requests, names: &self.names }
     }
 }
 
-fn unreadable(error: ApiError) -> Error {
+pub(super) fn unreadable(error: ApiError) -> Error {
     Error::unavailable(format!(
         "failed to read the event stream: {error}; check the namespace and run `convoke doctor`"
     ))

@@ -3,11 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use convoke_core::backend::transport::{
-    Consume, ConsumeSpec, Serve, ServeSpec, Subscription, TransportError, TransportErrorKind,
+    Consume, ConsumeSpec, GroupPlan, Serve, ServeSpec, Subscription, TransportError, TransportErrorKind,
 };
 use tokio::{
     sync::oneshot,
-    time::{Instant, timeout_at},
+    time::{Instant, timeout, timeout_at},
 };
 
 use super::{START_WAIT, Transport, no_name};
@@ -21,7 +21,7 @@ use crate::{
     consumer::{EventConsumer, Settling},
     dead_letters::max_deliver::MaxDeliverWatch,
     jobs::JobSupervisor,
-    partitions::{GroupMembers, PartitionRebalancer},
+    partitions::{ConsumerGroups, GroupMembers, PartitionRebalancer},
     responder::{RequestResponder, discovery_responder::DiscoveryResponder},
     stores::NodeRecords,
 };
@@ -99,6 +99,20 @@ impl Transport {
         match self.server.link.denied().into_iter().find(needed) {
             Some(denied) => Err(TransportError::new(TransportErrorKind::Refused, denied.to_string())),
             None => Ok(()),
+        }
+    }
+
+    /// Holds all consumers back until the groups' starts are known. Without a server, that goes on in the background.
+    pub(super) async fn start_groups(&self, plan: &GroupPlan) -> Result<(), TransportError> {
+        let groups = ConsumerGroups { names: self.names()?.clone(), server: self.server.clone() };
+        self.server.starts.set(None);
+        let prepared = self.start_task(|done| groups.prepare(plan.clone(), done));
+        if !self.server.link.is_connected() || !self.server.health.was_ready() {
+            return Ok(());
+        }
+        match timeout(START_WAIT, prepared).await {
+            Ok(Ok(outcome)) => outcome.map_err(TransportError::from),
+            _ => self.check_denied(|_| true),
         }
     }
 

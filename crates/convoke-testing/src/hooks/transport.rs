@@ -97,6 +97,9 @@ impl<H: Hooks> Transport for Hooked<dyn Transport, H> {
     fn broker_time(&self) -> Option<SystemTime> {
         self.inner.broker_time()
     }
+    fn prepare_groups<'a>(&'a self, plan: &'a convoke_core::backend::transport::GroupPlan) -> Call<'a, ()> {
+        self.inner.prepare_groups(plan)
+    }
     fn event_retention(&self) -> Option<Duration> {
         self.inner.event_retention()
     }

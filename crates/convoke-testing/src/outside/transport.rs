@@ -168,6 +168,12 @@ impl Transport for OutsideTransport {
     fn broker_time(&self) -> Option<SystemTime> {
         self.inner.broker_time()
     }
+    fn prepare_groups<'a>(
+        &'a self,
+        plan: &'a convoke_core::backend::transport::GroupPlan,
+    ) -> BoxFuture<'a, Result<(), TransportError>> {
+        self.inner.prepare_groups(plan)
+    }
     fn event_retention(&self) -> Option<Duration> {
         self.inner.event_retention()
     }

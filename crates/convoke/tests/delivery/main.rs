@@ -1,6 +1,7 @@
 //! Events and enqueued commands: their order, retries and dead letters.
 
 mod dead;
+mod group_starts;
 mod jobs;
 mod last_node;
 mod letters;

@@ -94,7 +94,12 @@ impl ConsumerSession<'_> {
             return false; // the range's next reader gets it again
         }
         let Some(name) = self.consumer.names.stored_name(&message.subject) else { return true };
-        let answer = if self.attached.handled.has_handled(name, delivery.sequence) {
+        let is_before_start = self
+            .attached
+            .starts
+            .get(name)
+            .is_some_and(|start| start.skips(delivery.sequence, delivery.stored));
+        let answer = if is_before_start || self.attached.handled.has_handled(name, delivery.sequence) {
             ACK
         } else if self.consumer.spec.names.contains(&name) {
             return true;
