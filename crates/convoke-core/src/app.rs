@@ -1,6 +1,7 @@
 mod check;
 mod groups;
 mod live;
+mod mistakes;
 mod read_models;
 mod start;
 mod tenant;
@@ -9,7 +10,6 @@ use std::{
     any::{TypeId, type_name},
     collections::HashSet,
     fmt,
-    marker::PhantomData,
     panic::Location,
     sync::Arc,
 };
@@ -277,10 +277,10 @@ impl App {
     /// [`Context::wait`](crate::Context::wait).
     ///
     /// The first event of each key is kept for at least 30 days, so a workflow that starts waiting later
-    /// still finds it.
+    /// still finds it. The event type needs a `key`.
     #[must_use]
     pub fn awaits<E: Event>(mut self) -> Self {
-        if self.awaited.insert(E::NAME) { self.service(Waits::<E>(PhantomData)) } else { self }
+        if self.awaited.insert(E::NAME) { self.service(Waits::<E>::new()) } else { self }
     }
 
     /// Adds one `#[handler]` function.

@@ -4,6 +4,7 @@ pub(crate) mod catalog;
 pub(crate) mod contracts;
 pub mod description;
 pub(crate) mod extract;
+pub(crate) mod intent;
 pub(crate) mod limits;
 pub(crate) mod read_options;
 pub(crate) mod registry;

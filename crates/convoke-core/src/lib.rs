@@ -110,6 +110,7 @@ pub mod wiring {
         handler::{
             HandlerSpec, Handlers, Leader, OnDead, OnStoreError, Options,
             catalog::ExpectedMessage,
+            intent::HandlerIntent,
             limits::HandlerLimits,
             read_options::ReadOptions,
             registry::Registry,

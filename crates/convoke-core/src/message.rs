@@ -190,6 +190,24 @@ pub mod accepts {
     #[diagnostic::do_not_recommend]
     impl<M: Message<Kind = kind::Event>> Projection for M {}
 
+    /// Events alone take `every_node`.
+    #[diagnostic::on_unimplemented(
+        message = "`every_node` is for events, and `{Self}` is not an event",
+        label = "remove `every_node`: a command or a query is always handled by one node"
+    )]
+    pub trait EveryNode {}
+    #[diagnostic::do_not_recommend]
+    impl<M: Message<Kind = kind::Event>> EveryNode for M {}
+
+    /// Commands alone take `unordered` and `reuses_events`.
+    #[diagnostic::on_unimplemented(
+        message = "`unordered` and `reuses_events` are for commands, and `{Self}` is not a command",
+        label = "remove this option"
+    )]
+    pub trait CommandOption {}
+    #[diagnostic::do_not_recommend]
+    impl<M: Message<Kind = kind::Command>> CommandOption for M {}
+
     /// Queries alone take `fresh` and `reads`.
     #[diagnostic::on_unimplemented(
         message = "`fresh` and `reads` are for queries, and `{Self}` is not a query",
@@ -244,6 +262,10 @@ pub mod accepts {
     pub const fn view<M: View>() {}
     /// Compiles for events alone.
     pub const fn projection<M: Projection>() {}
+    /// Compiles for events alone.
+    pub const fn every_node<M: EveryNode>() {}
+    /// Compiles for commands alone.
+    pub const fn command<M: CommandOption>() {}
     /// Compiles for queries alone.
     pub const fn reads<M: Reads>() {}
     /// Compiles for commands and queries alone.

@@ -109,6 +109,7 @@ fn generate(input: &DeriveInput, kind: Kind, options: &Options) -> TokenStream {
         }
     });
     let (key, validate) = (key(options), validate(options));
+    let with_key = key.is_some().then(|| quote!(.with_key()));
     let slot = match kind {
         Kind::Command | Kind::Query => quote!(#root::__private::Sole),
         Kind::Event => quote!(#root::__private::Nth<METHOD>),
@@ -134,7 +135,7 @@ fn generate(input: &DeriveInput, kind: Kind, options: &Options) -> TokenStream {
             impl<__Owner: ?::core::marker::Sized> #root::__private::SlotOf<__Owner> for #id {
                 type Slot<const METHOD: usize> = #slot;
             }
-            #root::__private::inventory::submit! { #root::__private::MessageEntry::of::<#id>(#schemas, #here) }
+            #root::__private::inventory::submit! { #root::__private::MessageEntry::of::<#id>(#schemas, #here) #with_key }
         };
     }
 }

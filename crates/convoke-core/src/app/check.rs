@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{App, Built, Discover, read_models};
+use super::{App, Built, Discover, mistakes, read_models};
 use crate::{
     backend::{forward::ByTransport, stores::Stores, transport::NodeIdentity},
     config::is_name,
@@ -72,6 +72,7 @@ pub(super) fn build(mut app: App) -> Result<Built, BuildError> {
     let missing_state = wire(&mut app);
     let scheduled = scheduled(&mut app);
     let groups = super::groups::plan(&mut app);
+    let is_named = app.node.is_some();
     let node = app.node.take().unwrap_or_else(machine_name);
     let mut problems = std::mem::take(&mut app.problems);
     problems.extend(app.config.problems());
@@ -84,12 +85,17 @@ pub(super) fn build(mut app: App) -> Result<Built, BuildError> {
     problems.extend(bad_singletons(&app));
     problems.extend(shared_names());
     problems.extend(unhandled(&app));
+    let mut warnings = mistakes::find(&app, &infos);
+    if app.config.edition.is_2027() {
+        problems.append(&mut warnings);
+    }
     let forgotten = forgotten(&app);
     let transport = app.transport.take().unwrap_or_else(|| Arc::new(InProcess::new()));
     let stores = app.stores.take().unwrap_or_else(stores_of_one_node);
     problems.extend(read_models::problems(&infos, &app.kept, &stores));
     if transport.capability().networked {
         problems.extend(process_local(&infos, &stores));
+        warnings.extend(mistakes::unnamed_node(&infos).filter(|_| !is_named));
     }
     if !problems.is_empty() {
         return Err(BuildError { app: app.name, problems, missing_state });
@@ -123,6 +129,7 @@ pub(super) fn build(mut app: App) -> Result<Built, BuildError> {
         awaited,
         kept: app.kept,
         forgotten,
+        warnings,
     })
 }
 
@@ -147,7 +154,7 @@ fn wire(app: &mut App) -> Vec<TypeId> {
     let mut wired = app.by_hand.clone();
     for (id, name, at) in &app.functions {
         match inventory::iter::<Entry>().find(|e| (e.type_id)() == *id) {
-            Some(entry) => (entry.wire)(&mut wiring, &mut app.registry),
+            Some(entry) => entry.register(&mut wiring, &mut app.registry),
             None => wiring
                 .missing
                 .push(format!("`{name}` is not a handler ({at}): put `#[handler]` on the function")),
@@ -164,7 +171,7 @@ fn wire(app: &mut App) -> Vec<TypeId> {
     found.sort_by_key(|entry| (entry.module, entry.at.line(), entry.title));
     for entry in found {
         if wired.insert((entry.type_id)()) {
-            (entry.wire)(&mut wiring, &mut app.registry);
+            entry.register(&mut wiring, &mut app.registry);
         }
     }
     app.problems.extend(wiring.missing);

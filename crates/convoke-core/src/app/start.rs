@@ -65,6 +65,8 @@ pub struct Built {
     pub(super) kept: Vec<KeptType>,
     /// What to do, when nothing is handled and that looks like a mistake.
     pub(super) forgotten: Option<&'static str>,
+    /// Likely mistakes that did not fail the build.
+    pub(super) warnings: Vec<String>,
 }
 
 impl Built {
@@ -122,6 +124,7 @@ impl Built {
 
     async fn start_here(self, preparation: Preparation) -> Result<Node, Error> {
         self.log_catalogue();
+        self.warnings.iter().for_each(|warning| warn!(node = self.identity.node, "{warning}"));
         let Self { identity, config, transport, stores, leading, health_checks, registered, .. } = self;
         let Self { singletons, scheduled, wraps, carried, awaited, .. } = self;
         transport.open(&identity).await?;

@@ -20,6 +20,8 @@ pub struct MessageEntry {
     pub(crate) kind: MessageKind,
     pub(crate) codec: Codec,
     pub(crate) idempotent: bool,
+    pub(crate) has_key: bool,
+    type_id: fn() -> TypeId,
     pub(crate) type_name: fn() -> &'static str,
     pub(crate) schemas: MakeSchemas,
     pub(crate) at: &'static Location<'static>,
@@ -33,7 +35,20 @@ impl MessageEntry {
     /// The entry of `M`, derived at `at`.
     pub const fn of<M: Message>(schemas: MakeSchemas, at: &'static Location<'static>) -> Self {
         let (name, kind, codec, idempotent) = (M::NAME, M::Kind::KIND, M::CODEC, M::IDEMPOTENT);
-        Self { name, kind, codec, idempotent, type_name: type_name::<M>, schemas, at }
+        let (type_id, type_name) = (TypeId::of::<M>, type_name::<M>);
+        Self { name, kind, codec, idempotent, has_key: false, type_id, type_name, schemas, at }
+    }
+
+    /// Notes that the message has a `key`.
+    #[must_use]
+    pub const fn with_key(mut self) -> Self {
+        self.has_key = true;
+        self
+    }
+
+    /// Returns the entry of a type, or `None` if it implements `Message` by hand.
+    pub(crate) fn find(message: TypeId) -> Option<&'static Self> {
+        inventory::iter::<Self>().find(|entry| (entry.type_id)() == message)
     }
 }
 
@@ -44,7 +59,7 @@ pub struct Entry {
     pub(crate) module: &'static str,
     /// The service's type, or the function's own type.
     pub(crate) type_id: fn() -> TypeId,
-    pub(crate) wire: fn(&mut Wiring<'_>, &mut Registry),
+    wire: fn(&mut Wiring<'_>, &mut Registry),
     pub(crate) at: &'static Location<'static>,
 }
 inventory::collect!(Entry);
@@ -92,6 +107,16 @@ impl Entry {
         limits: HandlerLimits,
     ) {
         registry.add_with_limits::<M, Sole, H>(Arc::new(handler), spec, limits);
+    }
+
+    /// Builds the service or function, and registers its handlers.
+    pub(crate) fn register(&self, wiring: &mut Wiring<'_>, registry: &mut Registry) {
+        let before = registry.handlers.len();
+        wiring.has_transaction = false;
+        (self.wire)(wiring, registry);
+        for handler in &mut registry.handlers[before..] {
+            handler.info.takes_transaction = wiring.has_transaction;
+        }
     }
 
     pub(crate) fn crate_name(&self) -> &'static str {

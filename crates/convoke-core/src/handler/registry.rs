@@ -5,9 +5,15 @@ use std::{
 };
 
 use crate::{
-    handler::{Handler, HandlerSpec, behavior::RunHandler, limits::HandlerLimits, read_options::ReadOptions},
+    handler::{
+        Handler, HandlerSpec, behavior::RunHandler, intent::HandlerIntent, limits::HandlerLimits,
+        read_options::ReadOptions,
+    },
     message::{Kind, Message, MessageKind},
-    runtime::dispatch::{Direct, HandlerInfo, ReadMessage, TypedEndpoint, direct},
+    runtime::{
+        context::MistakeLines,
+        dispatch::{Direct, HandlerInfo, ReadMessage, TypedEndpoint, direct},
+    },
 };
 
 /// Collects handlers while an app is built.
@@ -47,6 +53,9 @@ impl Registry {
             options: spec.options,
             limits,
             read: ReadOptions::NONE,
+            intent: HandlerIntent::NONE,
+            takes_transaction: false,
+            mistake_lines: MistakeLines::default(),
             at: spec.at,
             message: TypeId::of::<M>(),
             message_name: type_name::<M>(),
@@ -70,6 +79,14 @@ impl Registry {
     /// If no handler was added yet.
     pub fn set_read_options(&mut self, options: ReadOptions) {
         self.handlers.last_mut().expect("a handler is added before its read options").info.read = options;
+    }
+
+    /// States what the handler that was added last means.
+    ///
+    /// # Panics
+    /// If no handler was added yet.
+    pub fn set_intent(&mut self, intent: HandlerIntent) {
+        self.handlers.last_mut().expect("a handler is added before its intent").info.intent = intent;
     }
 }
 

@@ -49,11 +49,19 @@ pub struct Wiring<'a> {
     pub(crate) missing: Vec<String>,
     /// The types that were asked for and are not in the state.
     pub(crate) missing_types: Vec<TypeId>,
+    /// True if the function that is being wired takes a transaction.
+    pub(crate) has_transaction: bool,
 }
 
 impl<'a> Wiring<'a> {
     pub(crate) fn new(state: &'a StateMap) -> Self {
-        Self { state, missing: Vec::new(), missing_types: Vec::new() }
+        Self { state, missing: Vec::new(), missing_types: Vec::new(), has_transaction: false }
+    }
+
+    /// Notes that the argument which is being prepared is a transaction.
+    #[doc(hidden)]
+    pub fn note_transaction(&mut self) {
+        self.has_transaction = true;
     }
 
     /// A clone of the `T` in the state.

@@ -1,4 +1,8 @@
-use std::{any::Any, fmt, time::Duration};
+use std::{
+    any::{Any, TypeId},
+    fmt,
+    time::Duration,
+};
 
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -21,7 +25,7 @@ impl fmt::Display for Never {
 }
 impl std::error::Error for Never {}
 
-/// A ready-made rejection, for requests that need no custom error type.
+/// A ready-made rejection, for requests that need no custom error type. Declare it with `error = Rejection`.
 ///
 /// ```
 /// # use convoke_core::Rejection;
@@ -116,6 +120,10 @@ struct FaultCause {
     signal: Option<Signal>,
     /// The workflow step that returned the fault.
     step: Option<Box<str>>,
+    /// True if `?` made the fault of a [`Rejection`] that is not the message's error type.
+    is_undeclared_rejection: bool,
+    /// The fix, which is shown after the source's message.
+    hint: Option<Box<str>>,
 }
 
 /// A fault that ends a run although nothing failed.
@@ -137,6 +145,8 @@ impl Fault {
             unstarted: false,
             signal: None,
             step: None,
+            is_undeclared_rejection: false,
+            hint: None,
         }))
     }
     /// A fault that no further attempt can cure.
@@ -185,6 +195,13 @@ impl Fault {
     pub(crate) fn step(&self) -> Option<&str> {
         self.0.step.as_deref()
     }
+    pub(crate) fn is_undeclared_rejection(&self) -> bool {
+        self.0.is_undeclared_rejection
+    }
+    pub(crate) fn with_hint(mut self, hint: String) -> Self {
+        self.0.hint = Some(hint.into());
+        self
+    }
     /// Returns `true` if the handler returned [`Failure::later`].
     pub(crate) fn is_postponed(&self) -> bool {
         self.0.signal == Some(Signal::Postponed)
@@ -214,8 +231,8 @@ impl Fault {
     }
     /// Returns the messages of the error and its causes, outermost first.
     pub fn chain(&self) -> Vec<String> {
-        let mut texts = Vec::new();
-        let mut next: Option<&(dyn std::error::Error + 'static)> = Some(&*self.0.source);
+        let mut texts = vec![self.to_string()];
+        let mut next = self.0.source.source();
         while let Some(error) = next {
             if texts.len() == CHAIN_MAX {
                 break;
@@ -232,7 +249,8 @@ const CHAIN_MAX: usize = 16;
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.source.fmt(f)
+        self.0.source.fmt(f)?;
+        self.0.hint.as_ref().map_or(Ok(()), |hint| write!(f, " ({hint})"))
     }
 }
 
@@ -314,7 +332,9 @@ where
         if let Some(own) = (&mut slot as &mut dyn Any).downcast_mut::<Option<E>>() {
             return Self::Rejected(own.take().expect("the slot was filled above"));
         }
-        Self::Faulted(Fault::new(slot.take().expect("the slot was filled above")))
+        let mut fault = Fault::new(slot.take().expect("the slot was filled above"));
+        fault.0.is_undeclared_rejection = TypeId::of::<X>() == TypeId::of::<Rejection>();
+        Self::Faulted(fault)
     }
 }
 

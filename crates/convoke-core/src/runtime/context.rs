@@ -1,5 +1,6 @@
 mod carried;
 mod deadline;
+mod mistakes;
 mod repeats;
 mod span;
 mod staged;
@@ -40,6 +41,7 @@ use crate::{
 };
 pub(crate) use carried::CarriedEnvelope;
 pub(crate) use deadline::RunDeadline;
+pub(crate) use mistakes::MistakeLines;
 pub use staged::StagedMessage;
 pub(crate) use staged::derived_id;
 
@@ -245,7 +247,7 @@ impl Context {
     ///
     /// # Errors
     /// Returns `Refused` if the stores do not support such writes, or if the keys are not in the outcome's
-    /// slot. See [`commit_tag`](Self::commit_tag).
+    /// slot. See [`commit_tag`](Self::commit_tag). In edition 2027, an event handler also needs `group` or `every_node`.
     pub fn commit_with<W: Any + Send + Sync>(&self, writes: W) -> Result<(), StoreError> {
         if let Some(replay) = self.at.endpoint.info.replay() {
             return Err(StoreError::refused(replay.may_not("write")));
@@ -255,6 +257,7 @@ impl Context {
                 "this node's stores do not support these writes: pass the matching stores to `.stores(..)`",
             ));
         };
+        self.check_write()?;
         let writes = Writes::new(writes);
         self.with_routing(|routing| relay.store.check(&writes, routing))?;
         self.staged().writes.push(writes);

@@ -29,6 +29,7 @@ use crate::{
     handler::{
         OnDead, Options,
         behavior::{PipelineLink, Wrap, pipeline},
+        intent::HandlerIntent,
         limits::HandlerLimits,
         read_options::ReadOptions,
         registry::RegisteredHandler,
@@ -40,7 +41,7 @@ use crate::{
         payload::{AnswerBody, MessageBody, Payload},
     },
     runtime::{
-        context::RunDeadline,
+        context::{MistakeLines, RunDeadline},
         limits::SharedLimits,
         metrics::{HandlerMetrics, NotAdmitted},
         node::NodeInner,
@@ -66,6 +67,10 @@ pub(crate) struct HandlerInfo {
     pub(crate) options: Options,
     pub(crate) limits: HandlerLimits,
     pub(crate) read: ReadOptions,
+    pub(crate) intent: HandlerIntent,
+    /// True if one of the handler's arguments is a transaction.
+    pub(crate) takes_transaction: bool,
+    pub(crate) mistake_lines: MistakeLines,
     pub(crate) at: &'static Location<'static>,
     pub(crate) message: TypeId,
     pub(crate) message_name: &'static str,

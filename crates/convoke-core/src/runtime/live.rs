@@ -3,7 +3,7 @@ use std::{
     any::Any,
     collections::{HashMap, HashSet},
     marker::PhantomData,
-    sync::Arc,
+    sync::{Arc, Once},
 };
 
 use futures_util::{Stream, StreamExt, stream};
@@ -18,11 +18,14 @@ use crate::{
         error::{DeliveryError, SendError},
         outcome::{Handled, Never},
     },
-    runtime::{context::Context, mediator::Mediator},
+    runtime::{context::Context, dispatch::HandlerInfo, mediator::Mediator},
 };
 
 /// The most events that a listener may be behind.
 const UNREAD_MAX: usize = 256;
+
+/// The service name of the handlers that feed the streams.
+const SERVICE: &str = "Live";
 
 type AnyEvent = Arc<dyn Any + Send + Sync>;
 
@@ -31,6 +34,8 @@ type AnyEvent = Arc<dyn Any + Send + Sync>;
 pub(crate) struct LiveListeners {
     /// The wire names that [`App::live`](crate::App::live) has subscribed to.
     names: HashSet<&'static str>,
+    /// Those whose events all go to the empty key.
+    unkeyed: HashSet<&'static str>,
     channels: Mutex<HashMap<Topic, broadcast::Sender<AnyEvent>>>,
     overrun_lines: LogLimit,
 }
@@ -47,6 +52,20 @@ impl LiveListeners {
     pub(crate) fn add_type(&mut self, name: &'static str) -> bool {
         self.names.insert(name)
     }
+
+    pub(crate) fn ignore_keys(&mut self, name: &'static str) {
+        self.unkeyed.insert(name);
+    }
+
+    /// Returns `true` if the event type has a stream for each key.
+    pub(crate) fn is_keyed(&self, name: &str) -> bool {
+        self.names.contains(name) && !self.unkeyed.contains(name)
+    }
+}
+
+/// Returns `true` for the handler that [`App::live`](crate::App::live) adds.
+pub(crate) fn is_live_handler(info: &HandlerInfo) -> bool {
+    info.title.split_once("::") == Some((SERVICE, info.name))
 }
 
 impl Mediator {
@@ -61,7 +80,8 @@ impl Mediator {
     /// The stream ends if the node is stopping, or if you fall 256 events behind. Start over in both cases.
     ///
     /// # Errors
-    /// Returns `Invalid` if the tenant is missing, and `Faulted` if the event type is not registered.
+    /// Returns `Invalid` if the tenant is missing, and `Faulted` if the event type is not registered, or if you pass a
+    /// key for a type that is [unkeyed](crate::App::live_unkeyed).
     #[doc(alias = "subscribe", alias = "watch", alias = "server-sent events")]
     pub fn live<E: Event>(
         &self,
@@ -69,6 +89,11 @@ impl Mediator {
     ) -> Result<impl Stream<Item = E> + Send + Unpin + use<E>, SendError<Never>> {
         if !self.node.live.names.contains(E::NAME) {
             let text = format!("the app does not listen to `{}`: add `.live::<..>()` to the app", E::NAME);
+            return Err(DeliveryError::fault(text).into());
+        }
+        if !key.is_empty() && self.node.live.unkeyed.contains(E::NAME) {
+            let text =
+                format!("the app streams `{}` with `.live_unkeyed::<..>()`: pass an empty key", E::NAME);
             return Err(DeliveryError::fault(text).into());
         }
         let tenant = self.required_tenant().map_err(SendError::Invalid)?.map(str::to_owned);
@@ -119,17 +144,36 @@ impl Drop for Listener {
 }
 
 /// The handler that [`App::live`](crate::App::live) adds.
-pub(crate) struct Live<E>(pub(crate) PhantomData<fn() -> E>);
+pub(crate) struct Live<E> {
+    event: PhantomData<fn() -> E>,
+    keyless_warning: Once,
+}
+
+impl<E> Live<E> {
+    pub(crate) fn new() -> Self {
+        Self { event: PhantomData, keyless_warning: Once::new() }
+    }
+}
 
 impl<E: Event> Handlers for Live<E> {
     fn register(self: Arc<Self>, registry: &mut Registry) {
-        registry.add::<E, Sole, Self>(self, HandlerSpec::new("Live", E::NAME, Options::DEFAULT));
+        registry.add::<E, Sole, Self>(self, HandlerSpec::new(SERVICE, E::NAME, Options::DEFAULT));
     }
 }
 
 impl<E: Event> Handler<E> for Live<E> {
     async fn handle(&self, event: E, cx: &Context) -> Handled {
-        let key = event.key().unwrap_or_default().into_owned();
+        let key = match event.key() {
+            _ if cx.node_inner().live.unkeyed.contains(E::NAME) => String::new(),
+            Some(key) => key.into_owned(),
+            None => {
+                let line = || {
+                    warn!("an event has no key, so no live stream for a key gets it: give its type a `key`")
+                };
+                self.keyless_warning.call_once(|| cx.log(line));
+                String::new()
+            }
+        };
         let topic = Topic { event: E::NAME, tenant: cx.tenant_if_any().map(str::to_owned), key };
         if let Some(events) = cx.node_inner().live.channels.lock().get(&topic) {
             let _ = events.send(Arc::new(event)); // the last listener may be leaving

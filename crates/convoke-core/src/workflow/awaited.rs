@@ -61,6 +61,18 @@ pub(super) struct EventStamp {
     pub(super) id: Uuid,
     /// The stream's epoch and the sequence number.
     pub(super) position: Option<(u64, u64)>,
+    /// When a workflow first received the event, in Unix milliseconds. It only decides about a warning.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) received: Option<u64>,
+}
+
+impl EventStamp {
+    /// Returns `true` if a workflow had received the event before the command with this ID was created.
+    pub(super) fn was_received_before(&self, command: Uuid, now: u64) -> bool {
+        // Convoke's IDs begin with a time. Those of other clients may be random, and then almost always exceed `now`.
+        let created = command.as_u64_pair().0 >> 16;
+        self.received.is_some_and(|received| received < created && created <= now)
+    }
 }
 
 /// An open wait. The workflow removes it when the wait has a result.
@@ -135,6 +147,16 @@ impl AwaitedEvents {
             return Err(EventDropped);
         }
         Ok(self.later.iter().find(|(stamp, _)| !consumed.contains(&stamp.id)).cloned())
+    }
+
+    /// Notes when a workflow first received an event. Returns `false` if there is nothing to note.
+    pub(super) fn note_received(&mut self, event: Uuid, now: u64) -> bool {
+        let mut stamps = self.first.iter_mut().chain(self.later.iter_mut().map(|(stamp, _)| stamp));
+        let Some(stamp) = stamps.find(|stamp| stamp.id == event && stamp.received.is_none()) else {
+            return false;
+        };
+        stamp.received = Some(now);
+        true
     }
 
     pub(super) fn waiter(&self, id: Uuid) -> Option<&Waiter> {

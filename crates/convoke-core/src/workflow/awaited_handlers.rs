@@ -2,7 +2,7 @@
 use std::{
     borrow::Cow,
     marker::PhantomData,
-    sync::{Arc, LazyLock},
+    sync::{Arc, LazyLock, Once},
 };
 
 use serde::{Deserialize, Serialize};
@@ -58,7 +58,16 @@ impl Message for WaitOver {
 }
 
 /// Stores the events of one type for workflows.
-pub(crate) struct Waits<E>(pub(crate) PhantomData<fn() -> E>);
+pub(crate) struct Waits<E> {
+    event: PhantomData<fn() -> E>,
+    keyless_warning: Once,
+}
+
+impl<E> Waits<E> {
+    pub(crate) fn new() -> Self {
+        Self { event: PhantomData, keyless_warning: Once::new() }
+    }
+}
 
 /// Times out the waits for events of one type.
 struct WaitsOver<E>(PhantomData<fn() -> E>);
@@ -74,7 +83,12 @@ impl<E: Event> Handlers for Waits<E> {
 
 impl<E: Event> Handler<E> for Waits<E> {
     async fn handle(&self, event: E, cx: &Context) -> Handled {
-        let Some(key) = event.key() else { return Ok(()) }; // no workflow can wait for it
+        let Some(key) = event.key() else {
+            // No error, because a manual `Message::key` may leave out the events that nobody waits for.
+            let line = || warn!("an awaited event has no key, so it ends no wait: give its type a `key`");
+            self.keyless_warning.call_once(|| cx.log(line));
+            return Ok(());
+        };
         let content = Codec::MessagePack.encode_verified(&event).or_else(|_| canonical(&event))?;
         if content.len() > ANSWER_BYTES_MAX {
             return Err(Failure::poison(format!(
@@ -97,7 +111,7 @@ impl<E: Event> Handler<WaitOver> for WaitsOver<E> {
 async fn store_and_wake(cx: &Context, event: &str, key: &str, content: &bytes::Bytes) -> Result<(), Fault> {
     let (node, service) = (cx.node_inner(), &cx.node_inner().identity.service);
     let position = cx.incoming().and_then(|incoming| incoming.position).map(|at| (at.epoch, at.sequence));
-    let stamp = EventStamp { id: cx.id(), position };
+    let stamp = EventStamp { id: cx.id(), position, received: None };
     let tenant = cx.tenant_if_any();
     if tenant.is_none()
         && node.tenant_header.is_some()

@@ -19,7 +19,7 @@ use crate::{
         outbox::StagedRow,
         store::{StoreErrorKind, VersionedRecord},
     },
-    base::clock::millis,
+    base::clock::{millis, unix_ms},
     message::{
         Event, MessageKind,
         codec::{Codec, fingerprint},
@@ -98,12 +98,22 @@ impl WaitTarget {
     /// Removes the waiters and the timer of a wait that the workflow no longer needs.
     pub(super) async fn withdraw(&self, node: &NodeInner) {
         let records = self.load(node).await.unwrap_or_default(); // a waiter that stays finds the outcome
-        self.leave(node, records, true).await;
+        self.leave(node, records, true, None).await;
     }
 
-    async fn leave(&self, node: &NodeInner, mut records: AwaitedRecords, has_timer: bool) {
-        let left =
-            join_all(records.iter_mut().map(|record| record.update(|events| events.leave(self.waiter_id))));
+    /// Removes the waiters and the timer, and notes the event that the wait has `received`.
+    async fn leave(
+        &self,
+        node: &NodeInner,
+        mut records: AwaitedRecords,
+        has_timer: bool,
+        received: Option<Uuid>,
+    ) {
+        let change = |events: &mut AwaitedEvents| {
+            let is_noted = received.is_some_and(|event| events.note_received(event, unix_ms()));
+            events.leave(self.waiter_id) || is_noted
+        };
+        let left = join_all(records.iter_mut().map(|record| record.update(change)));
         let cancelled = async {
             if has_timer
                 && let Err(error) =
@@ -225,7 +235,8 @@ impl RunningWait<'_> {
             // An older node removes a waiter when it wakes it, and sends the command under the waiter's ID.
             let has_entered = records.iter().any(|record| record.value.waiter(target.waiter_id).is_some())
                 || cx.envelope().is_some_and(|envelope| envelope.id() == target.waiter_id);
-            target.leave(cx.node_inner(), records, has_entered && !is_over).await;
+            let received = stored.consumed.as_ref().map(|event| event.id);
+            target.leave(cx.node_inner(), records, has_entered && !is_over, received).await;
             return Ok(Some(stored));
         }
         Err(Fault::away("failed to store a wait: too many other workflows change the record of its event"))
@@ -266,6 +277,10 @@ impl RunningWait<'_> {
         let is_cancelled =
             cx.read_job(|job| position.map_or(job.is_cancelled, |at| job.is_cancelled_before(at))).await?;
         if let Some((event, stamp, content)) = next.filter(|_| !is_cancelled) {
+            // The event still counts: two workflows may well wait for the same payment.
+            if stamp.was_received_before(cx.id(), unix_ms()) {
+                cx.report_reused_event(event);
+            }
             let mut stored = StoredStep::new(&target.step, &Some(content))?;
             stored.consumed =
                 Some(ConsumedEvent { name: event.to_owned(), key: target.key.clone(), id: stamp.id });

@@ -117,6 +117,7 @@ impl Extract for AnyTx {
     type Prepared = Database;
 
     fn prepare(wiring: &mut Wiring<'_>, need: Need) -> Option<Database> {
+        wiring.note_transaction();
         wiring.get(need)
     }
 

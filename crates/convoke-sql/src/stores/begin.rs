@@ -20,6 +20,7 @@ impl<D: SqlDatabase> Stores<D> {
     /// # Errors
     /// Returns `Unavailable` if the database is unreachable or read-only, or if no connection becomes free in time. Pass that
     /// error on with `?`: it does not use up an attempt. Returns `Refused` if the handler is a `view`, which cannot write.
+    /// In edition 2027, an event handler also needs `group` or `every_node`.
     pub async fn begin(&self, cx: &Context) -> Result<Tx<D>, StoreError> {
         self.inner.transactions.begin(cx).await
     }
@@ -29,6 +30,7 @@ impl<D: SqlDatabase> Extract for Tx<D> {
     type Prepared = Stores<D>;
 
     fn prepare(wiring: &mut Wiring<'_>, need: Need) -> Option<Stores<D>> {
+        wiring.note_transaction();
         wiring.get(need)
     }
 

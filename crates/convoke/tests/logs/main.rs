@@ -2,6 +2,7 @@
 
 mod failing;
 mod groups;
+mod mistakes;
 mod near;
 mod outages;
 mod workflows;

@@ -10,10 +10,12 @@ use crate::{
     wire_name,
 };
 
+mod intent;
 mod limits;
 mod read_model;
 mod schedule;
 
+use intent::Intent;
 use limits::Limits;
 use read_model::ReadModel;
 use schedule::Schedule;
@@ -32,13 +34,14 @@ pub(crate) struct Options {
     attempts: Option<u32>,
     backoff_ms: Option<u64>,
     on_dead: Option<(Span, Ident)>,
+    intent: Intent,
     limits: Limits,
     read_model: ReadModel,
     schedule: Schedule,
 }
 
 const KNOWN: &str = "`#[handler]` knows `group = \"..\"`, `view`, `projection = \"..\"`, `reads = \"..\"`, \
-    `fresh`, `leader`, `leader = \"reject\"`, \
+    `fresh`, `every_node`, `unordered`, `reuses_events`, `leader`, `leader = \"reject\"`, \
     `timeout = \"2s\"`, `concurrency = 8`, `rate = \"10/s\"`, `exclusive = \"account\"`, `on_store_error = \"proceed\"`, \
     `attempts = 3`, `backoff = \"1s\"`, `on_dead = \"park\"`, `every = \"15m\"`, \
     `every = \"1d\", at = \"00:10\"`, `cron = \"10 0 * * 1-5\"`, `zone = \"Europe/Berlin\"`, `missed = \"skip\"` \
@@ -72,6 +75,12 @@ impl Options {
                 every start";
             errors.at(*on_dead, text);
             errors.at(view, text);
+        }
+        if let Some(every_node) = options.intent.every_node()
+            && (options.group.is_some() || options.view.is_some())
+        {
+            errors
+                .at(every_node, "`every_node` is for handlers without `group` or `view`: remove one of them");
         }
         options
     }
@@ -110,6 +119,7 @@ impl Options {
                 self.root = Root::read(option)?;
             }
             "projection" | "reads" | "fresh" => self.read_model.take(option)?,
+            "every_node" | "unordered" | "reuses_events" => self.intent.take(option)?,
             "rate" | "exclusive" => self.limits.take(option)?,
             "every" | "at" | "cron" | "zone" | "missed" => self.schedule.take(option)?,
             "idempotent" => {
@@ -134,9 +144,10 @@ impl Options {
         self.limits.value(root)
     }
 
-    /// The statement that sets the handler's `convoke::wiring::ReadOptions`, if it has any.
+    /// The statements that set the handler's `ReadOptions` and `HandlerIntent`, if it has any.
     pub(crate) fn read_options(&self, root: &Root) -> Option<TokenStream> {
-        self.read_model.statement(root)
+        let (read, intent) = (self.read_model.statement(root), self.intent.statement(root));
+        (read.is_some() || intent.is_some()).then(|| quote!(#read #intent))
     }
 
     /// The value of `convoke::wiring::Options`.
@@ -207,9 +218,11 @@ impl Options {
         let unscheduled = schedule.is_none() && title(message) == "Tick";
         let no_schedule = unscheduled.then(|| check(message.span(), "no_schedule"));
         let read_model = self.read_model.accepts().map(|(span, function)| check(span, function));
+        let intent = self.intent.accepts().map(|(span, function)| check(span, function));
         group
             .chain(view)
             .chain(read_model)
+            .chain(intent)
             .chain(leader)
             .chain(store)
             .chain(schedule)

@@ -117,7 +117,7 @@ impl<M: Message, S: 'static, H: Handler<M, S>> RunHandler for TypedEndpoint<M, S
                     let refusal = Some(error.to_string().into());
                     Ok(Answer { body: Arc::new(error), refusal })
                 }
-                Err(Failure::Faulted(fault)) => Err(DeliveryError::Faulted(fault)),
+                Err(Failure::Faulted(fault)) => Err(DeliveryError::Faulted(cx.explain(fault))),
             }
         })
     }
@@ -168,7 +168,7 @@ pub(crate) fn direct<M: Message, S: 'static, H: Handler<M, S>>(
         let ended = match run_once(&cx, run).await {
             Ok(Ok(reply)) => Ok(reply),
             Ok(Err(Failure::Rejected(error))) => Err(SendError::Rejected(error)),
-            Ok(Err(Failure::Faulted(fault))) => return Err(DeliveryError::Faulted(fault).into()),
+            Ok(Err(Failure::Faulted(fault))) => return Err(DeliveryError::Faulted(cx.explain(fault)).into()),
             Err(failed) => return Err(failed.into()),
         };
         if cx.has_staged() {
