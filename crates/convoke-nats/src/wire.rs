@@ -7,7 +7,8 @@
 //! | envelope, when there is more to it or it is stored | header `Convoke`, its compact text |
 //! | trace context | headers `traceparent` and `tracestate` |
 //! | headers of the sender | headers `x-<name>` |
-//! | JSON instead of MessagePack | header `content-type` |
+//! | JSON instead of MessagePack | header `content-type`, else the payload's first bytes |
+//! | idempotency key of another client | header `Idempotency-Key` ([`key_header`]) |
 //! | an answer that is not a first reply | header `Convoke-Status` ([`answer`]) |
 //! | several replies to one inbox | one message ([`reply_batch`]) |
 //!
@@ -15,6 +16,7 @@
 
 pub(crate) mod answer;
 pub(crate) mod dead_letter_headers;
+mod key_header;
 #[cfg(test)]
 mod noise;
 mod origin;
@@ -168,7 +170,7 @@ pub(crate) fn read(message: &Message) -> Result<ReadEnvelope, String> {
         return Ok(ReadEnvelope {
             envelope: envelope.unwrap_or_default(),
             stranger,
-            codec: Codec::default(),
+            codec: Codec::detect(&message.payload),
         });
     };
     let found = FoundHeaders::look(headers);
@@ -179,7 +181,17 @@ pub(crate) fn read(message: &Message) -> Result<ReadEnvelope, String> {
     let stranger = envelope.is_none();
     let mut envelope = envelope.unwrap_or_default();
     add_what_was_added(headers, &mut envelope)?;
-    Ok(ReadEnvelope { envelope, stranger, codec: codec_of(found.content_type)? })
+    if found.has_key_header {
+        key_header::read(&message.subject, headers, &mut envelope)?;
+    }
+    Ok(ReadEnvelope { envelope, stranger, codec: found.codec(&message.payload)? })
+}
+
+/// The codec in which to reject a request that [`read`] failed on.
+pub(crate) fn codec_of_unreadable(message: &Message) -> Codec {
+    let labelled =
+        message.headers.as_ref().map(|headers| FoundHeaders::look(headers).codec(&message.payload));
+    labelled.and_then(Result::ok).unwrap_or_else(|| Codec::detect(&message.payload))
 }
 
 /// The headers that are ours, in one look: each costs a hash.
@@ -188,6 +200,7 @@ struct FoundHeaders<'a> {
     envelope: Option<&'a str>,
     message_id: Option<&'a str>,
     content_type: Option<&'a str>,
+    has_key_header: bool,
 }
 
 impl<'a> FoundHeaders<'a> {
@@ -199,10 +212,19 @@ impl<'a> FoundHeaders<'a> {
                 ENVELOPE => found.envelope = value,
                 MESSAGE_ID => found.message_id = value,
                 CONTENT_TYPE => found.content_type = value,
-                _ => {}
+                // Other spellings have always been allowed to hold anything, so only a known type counts.
+                name if name.eq_ignore_ascii_case(CONTENT_TYPE) => {
+                    let known = value.filter(|value| Codec::from_content_type(value).is_some());
+                    found.content_type = found.content_type.or(known);
+                }
+                name => found.has_key_header |= name.eq_ignore_ascii_case(key_header::NAME),
             }
         }
         found
+    }
+
+    fn codec(&self, payload: &[u8]) -> Result<Codec, String> {
+        if self.content_type.is_some() { codec_of(self.content_type) } else { Ok(Codec::detect(payload)) }
     }
 }
 

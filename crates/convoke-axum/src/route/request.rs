@@ -34,27 +34,12 @@ pub(super) fn idempotency_key<M: Message>(
     let key = value
         .to_str()
         .map_err(|_| bad_key("an idempotency key must contain only visible ASCII characters"))?;
-    let key = unquoted(key).unwrap_or_else(|| key.to_owned());
-    Envelope::check_key(&key).map_err(bad_key)?;
+    let key = Envelope::key_in_header(key).map_err(bad_key)?;
     let most = Envelope::KEY_BYTES_MAX - caller.map_or(0, |_| 2 * CALLER_HASH_BYTES + 1);
     if key.len() > most {
         return Err(bad_key(&format!("an idempotency key must have at most {most} characters")));
     }
     Ok(Some(key))
-}
-
-/// The content of a structured-field string, the IETF draft's form of a key. `None` if `text` is not one.
-fn unquoted(text: &str) -> Option<String> {
-    let mut quoted = text.strip_prefix('"')?.strip_suffix('"')?.chars();
-    let mut content = String::new();
-    while let Some(next) = quoted.next() {
-        content.push(match next {
-            '\\' => quoted.next().filter(|escaped| matches!(escaped, '"' | '\\'))?,
-            '"' => return None,
-            plain => plain,
-        });
-    }
-    Some(content)
 }
 
 /// The key of one caller. A hash, because names may be long, secret, or chosen so that they run into the key.

@@ -83,6 +83,21 @@ impl Codec {
         json.then_some(Self::Json)
     }
 
+    /// Returns the codec of a payload that has no content type.
+    ///
+    /// In MessagePack, each byte that JSON can start with is a whole value, so a longer payload cannot be both. A bare number
+    /// is never taken for JSON, because `7` is also the MessagePack form of 55.
+    #[doc(hidden)]
+    #[inline]
+    pub fn detect(payload: &[u8]) -> Self {
+        let is_json = matches!(payload, [0..=0x7F | 0xEF, _, ..])
+            && matches!(
+                text::without_bom(payload).trim_ascii(),
+                [b'{' | b'[' | b'"', ..] | b"null" | b"true" | b"false"
+            );
+        if is_json { Self::Json } else { Self::MessagePack }
+    }
+
     /// Encodes a value.
     ///
     /// # Errors
@@ -137,6 +152,12 @@ impl Codec {
             && let Some(encoding) = text::wide_encoding(payload)
         {
             return Err(CodecError::wide_encoding(encoding));
+        }
+        if self == Self::MessagePack
+            && error.kind() == CodecErrorKind::Trailing
+            && matches!(payload, [b' '..=b'~', ..])
+        {
+            return Err(CodecError::text());
         }
         if error.kind() != CodecErrorKind::Malformed {
             return Err(error);
@@ -223,6 +244,27 @@ mod tests {
                 assert_eq!(error.to_string(), "malformed JSON: the payload is UTF-16; send it as UTF-8");
             }
         }
+    }
+
+    #[test]
+    fn json_is_detected_only_where_it_cannot_be_message_pack() {
+        for json in
+            ["{}", "[1]", "\"a\"", " \r\n\t{\"a\": 1}", "\u{feff}{}", "null\n", "true", "false", "{\"cut"]
+        {
+            assert_eq!(Codec::detect(json.as_bytes()), Codec::Json, "{json:?}");
+        }
+        for byte in 0..=u8::MAX {
+            assert_eq!(Codec::detect(&[byte]), Codec::MessagePack, "{byte}");
+        }
+        for other in [&b""[..], b"17", b"nothing", b"\x81\xa1{\x01", b"\xa2{}"] {
+            assert_eq!(Codec::detect(other), Codec::MessagePack, "{other:?}");
+        }
+    }
+
+    #[test]
+    fn text_that_is_read_as_message_pack_names_the_missing_content_type() {
+        let error = Codec::MessagePack.decode::<u32>(b"17", &Limits::default()).expect_err("it is text");
+        assert!(error.to_string().contains("`content-type: application/json`"), "{error}");
     }
 
     #[test]

@@ -18,8 +18,11 @@ pub struct Envelope {
     pub causation: Option<Uuid>,
     /// The caller's deadline, or `None` if no caller is waiting.
     pub expiry: Option<Expiry>,
-    /// The idempotency key of a command.
+    /// The idempotency key of a command or event.
     pub idempotency_key: Option<Box<str>>,
+    /// True if a client sent the key as `Idempotency-Key`. It is not transmitted.
+    #[doc(hidden)]
+    pub has_key_header: bool,
     /// The node that created the message.
     pub source: Option<Arc<str>>, // shared: each handler has the envelope
     /// The W3C trace context, if the trace is sampled.
@@ -96,7 +99,7 @@ impl Envelope {
         Self { id: OnceLock::from(id), ..Self::default() }
     }
 
-    /// The id of the message, a UUIDv7.
+    /// The ID of the message. It is a UUIDv7, unless it was derived from a cause or a key.
     pub fn id(&self) -> Uuid {
         *self.id.get_or_init(Uuid::now_v7)
     }
@@ -128,6 +131,16 @@ impl Envelope {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Returns the key in the value of an `Idempotency-Key` header, which may be quoted.
+    ///
+    /// # Errors
+    /// Returns a description of the problem.
+    #[doc(hidden)]
+    pub fn key_in_header(value: &str) -> Result<String, &'static str> {
+        let key = unquoted(value).unwrap_or_else(|| value.to_owned());
+        Self::check_key(&key).map(|()| key)
     }
 
     /// Formats the envelope as one header:
@@ -210,6 +223,20 @@ impl Envelope {
             ..Self::with_id(id)
         })
     }
+}
+
+/// The content of a structured-field string, the IETF draft's form of a key. `None` if `text` is not one.
+fn unquoted(text: &str) -> Option<String> {
+    let mut quoted = text.strip_prefix('"')?.strip_suffix('"')?.chars();
+    let mut content = String::new();
+    while let Some(next) = quoted.next() {
+        content.push(match next {
+            '\\' => quoted.next().filter(|escaped| matches!(escaped, '"' | '\\'))?,
+            '"' => return None,
+            plain => plain,
+        });
+    }
+    Some(content)
 }
 
 /// Adds an id as 22 characters, `-` for none.

@@ -54,8 +54,10 @@ pub(crate) fn tenant_key(tenant: Option<&str>, key: String) -> String {
 fn checked<'a>(header: &str, tenant: Option<&'a str>) -> Result<&'a str, Invalid> {
     let problem = match tenant {
         Some(tenant) if is_valid(tenant) => return Ok(tenant),
-        None | Some("") => "the tenant is missing; this service needs one on every request",
-        Some(_) => "a tenant must have 1 to 64 letters, digits, `-`, `_` or `.`",
+        None | Some("") => format!(
+            "the tenant is missing; this service needs one on every request (a NATS client sends it as `x-{header}`)"
+        ),
+        Some(_) => "a tenant must have 1 to 64 letters, digits, `-`, `_` or `.`".to_owned(),
     };
     Err(Invalid::field(format!("header {header}"), problem))
 }

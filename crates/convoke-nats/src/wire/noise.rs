@@ -38,6 +38,8 @@ fn noise() -> impl Strategy<Value = HeaderMap> {
             "content-type",
             "Convoke-Status",
             "Nats-Msg-Id",
+            "Content-Type",
+            "Idempotency-Key",
             "x-",
             "X-a",
             "x-b",

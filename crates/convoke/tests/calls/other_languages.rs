@@ -2,6 +2,8 @@
 #![cfg(all(feature = "nats", feature = "redis"))]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod plain_clients;
+
 use std::{
     sync::{
         Arc,

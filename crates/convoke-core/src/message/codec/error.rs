@@ -85,6 +85,14 @@ impl CodecError {
         )
     }
 
+    /// MessagePack reads the first character as a number, and the rest as trailing data.
+    #[cold]
+    pub(super) fn text() -> Self {
+        let message =
+            "payload is text, not MessagePack; if it is JSON, send `content-type: application/json`";
+        Self::new(CodecErrorKind::Trailing, message.to_owned())
+    }
+
     #[cold]
     pub(super) fn reserved_marker(at: usize) -> Self {
         Self::new(CodecErrorKind::Malformed, format!("malformed MessagePack: reserved marker at byte {at}"))
