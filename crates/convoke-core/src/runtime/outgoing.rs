@@ -10,7 +10,7 @@ use crate::{
     },
     base::telemetry::traces_enabled,
     message::{
-        Invalid, Kind, Message,
+        Invalid, Kind, Message, MessageKind,
         envelope::{Envelope, Headers},
         payload::Payload,
     },
@@ -63,7 +63,7 @@ impl Envelope {
         added.map_err(|problem| Invalid::field(format!("header {name}"), problem))
     }
 
-    /// Sets the key under which an idempotent command runs once, when the sender chose one.
+    /// Sets the idempotency key, if the sender chose one.
     pub(crate) fn set_key(&mut self, key: Option<String>) -> Result<(), Invalid> {
         let Some(key) = key else { return Ok(()) };
         Self::check_key(&key).map_err(|problem| Invalid::field("idempotency key", problem))?;
@@ -83,5 +83,15 @@ impl Outgoing {
             payload: Payload::Message(Arc::new(message)),
             envelope,
         })
+    }
+
+    /// Derives the ID of an event from its idempotency key, type and tenant. Brokers and stores recognize a repeat by that ID,
+    /// so the formula must never change.
+    pub(crate) fn derive_event_id(&mut self, tenant_header: Option<&str>) {
+        let (Some(key), MessageKind::Event) = (&self.envelope.idempotency_key, self.kind) else { return };
+        let tenant = tenant_header.and_then(|name| self.envelope.headers.get(name)).unwrap_or_default();
+        // Neither a name nor a key has a space.
+        let hash = xxhash_rust::xxh3::xxh3_128([self.name, key, tenant].join(" ").as_bytes());
+        self.envelope.set_id(uuid::Builder::from_custom_bytes(hash.to_be_bytes()).into_uuid());
     }
 }

@@ -6,7 +6,7 @@ use uuid::Uuid;
 use super::{Context, OutcomeRecord};
 use crate::{
     backend::{store::ClaimKey, transport::Outgoing},
-    message::{Invalid, Message, MessageKind, envelope::Envelope},
+    message::{Invalid, Message, envelope::Envelope},
     runtime::staging::{StagedDue, StagedItem},
     workflow::OpenTransaction,
 };
@@ -27,7 +27,8 @@ impl StagedMessage<'_> {
     /// To cancel a delayed command before it is due, pass this ID to
     /// [`Mediator::cancel`](crate::Mediator::cancel).
     pub fn id(&self) -> Uuid {
-        self.cx.staged_id(self.place)
+        let staged = self.cx.staged().messages.get(self.place).map(|staged| staged.message.envelope.id());
+        staged.unwrap_or_else(|| self.cx.staged_id(self.place))
     }
 
     /// Adds a header, which handlers read with `cx.header(name)`. An invalid header turns the attempt into a
@@ -36,24 +37,22 @@ impl StagedMessage<'_> {
         self.change(|StagedItem { message, .. }| message.envelope.add_header(name.as_ref(), value.as_ref()))
     }
 
-    /// Sets the command's idempotency key: 1 to 255 visible ASCII characters. Default: the command's ID.
+    /// Sets the idempotency key: 1 to 255 visible ASCII characters. Default: the message's ID.
     ///
-    /// Sent and enqueued commands share their keys. Setting a key on an event turns the attempt into a fault.
+    /// Sent and enqueued commands share their keys. An event's key determines its ID, as with
+    /// [`Publish::idempotency_key`](crate::request::Publish::idempotency_key).
     pub fn idempotency_key(self, key: impl Into<String>) -> Self {
-        self.change(|StagedItem { message, .. }| match message.kind {
-            MessageKind::Event => {
-                Err(Invalid::field("idempotency_key", "events cannot have an idempotency key"))
-            }
-            _ => message.envelope.set_key(Some(key.into())),
-        })
+        self.change(|StagedItem { message, .. }| message.envelope.set_key(Some(key.into())))
     }
 
     fn change(self, change: impl FnOnce(&mut StagedItem) -> Result<(), Invalid>) -> Self {
         let mut staging = self.cx.staged();
         if let Some(staged) = staging.messages.get_mut(self.place) {
             let name = staged.message.name;
-            if let Err(invalid) = change(staged) {
-                staging.refuse(name, &invalid);
+            match change(staged) {
+                // After every change, because the key and the tenant can be set in either order.
+                Ok(()) => staged.message.derive_event_id(self.cx.at.node.tenant_header.as_deref()),
+                Err(invalid) => staging.refuse(name, &invalid),
             }
         }
         drop(staging);
