@@ -1,6 +1,7 @@
 //! Describes a service as AsyncAPI 3.1. A client needs only this document and a NATS library.
 use convoke_core::{
     MessageKind,
+    backend::transport::PARTITION_UNKEYED,
     description::{Described, Description, MessageContract},
 };
 use serde_json::{Map, Value, json};
@@ -9,12 +10,12 @@ use crate::CommandFailure;
 
 /// Tells the reader of the document how to talk to the service. It is Markdown, as AsyncAPI wants it.
 const HOW_TO: &str = "Commands and queries are NATS requests. Publish the payload to the channel's address with a reply subject \
- in `_INBOX`, as the `request` function of any NATS client does. With the header `content-type: \
- application/json`, the payload and the reply are JSON and follow the schemas. Without it, both are \
- MessagePack with field names.\n\nThe `Convoke-Status` header of a reply gives the outcome. It is absent \
+ in `_INBOX`, as the `request` function of any NATS client does. Send JSON with the header `content-type: \
+ application/json`, and the reply is JSON too.\n\nThe `Convoke-Status` header of a reply gives the outcome. It is absent \
  or `replayed` on success, `rejected` or `rejected-replayed` if the service rejected the request, and \
  `failed` if the request was not executed or its handler failed. `replayed` marks the stored reply to an \
- earlier request with the same idempotency key.\n\nTo receive an event, subscribe to its address with `*` \
+ earlier request with the same `Idempotency-Key`.\n\nTo enqueue a command, publish it with JetStream to its channel's \
+ `x-job-address`.\n\nTo receive an event, create a durable JetStream consumer for its address, with `*` \
  in place of `{partition}`. Events with the same key share a partition and arrive in order. An event may \
  be redelivered, with the same `Nats-Msg-Id`.";
 
@@ -29,8 +30,8 @@ pub fn document(description: &Description) -> Result<Value, CommandFailure> {
     for (name, contract) in &contracts.messages {
         let subject = convoke_nats::subject(&description.namespace, contract.kind, name)?;
         let handled = description.handlers.iter().find(|handler| handler.name == *name);
-        messages.insert(name.clone(), message(name, contract, handled));
-        channels.insert(name.clone(), channel(name, &subject));
+        messages.insert(name.clone(), message(name, contract, handled, description.tenant_header.as_deref()));
+        channels.insert(name.clone(), channel(name, contract.kind, &subject));
         let mut operation = |action: &str, reply: Option<Value>| {
             let mut operation = json!({ "action": action, "channel": reference("channels", name) });
             if let Some(reply) = reply {
@@ -69,20 +70,28 @@ fn reference(place: &str, name: &str) -> Value {
 }
 
 /// The channel of a message. The `*` in an event's subject stands for the partition.
-fn channel(name: &str, subject: &str) -> Value {
+fn channel(name: &str, kind: MessageKind, subject: &str) -> Value {
     let mut channel = json!({
         "address": subject.replacen(".*.", ".{partition}.", 1),
         "messages": { name: reference("components/messages", name) },
     });
     if subject.contains(".*.") {
-        let partition =
-            "Two digits derived from the event's key. Subscribe with `*` to receive all partitions.";
+        let partition = "Two digits: the 64-bit FNV-1a hash of the event's key modulo 64, or 64 if it has no key. Subscribe \
+                         with `*` to receive all partitions.";
         channel["parameters"] = json!({ "partition": { "description": partition } });
+    }
+    if kind == MessageKind::Command {
+        channel["x-job-address"] = subject.replacen(".cmd.", &format!(".job.{PARTITION_UNKEYED}."), 1).into();
     }
     channel
 }
 
-fn message(name: &str, contract: &MessageContract, handler: Option<&Described>) -> Value {
+fn message(
+    name: &str,
+    contract: &MessageContract,
+    handler: Option<&Described>,
+    tenant_header: Option<&str>,
+) -> Value {
     let mut headers = Map::new();
     let content_type = contract.content_type.as_deref().unwrap_or("application/json");
     headers.insert("content-type".to_owned(), json!({ "type": "string", "const": content_type }));
@@ -91,13 +100,18 @@ fn message(name: &str, contract: &MessageContract, handler: Option<&Described>) 
         headers.insert("Nats-Msg-Id".to_owned(), json!({ "type": "string", "description": id }));
     }
     if handler.is_some_and(|handler| handler.idempotent) {
-        let key = "Carries an idempotency key: `1 ID 0 0 - - - KEY`, where ID is a UUID as 22 characters of base64url. The \
-                   command runs once for each KEY, however often it is sent; without this header it runs each time.";
-        let pattern = "^1 [A-Za-z0-9_-]{22} 0 0 - - - [!-~]{1,255}$";
-        let header = json!({ "type": "string", "pattern": pattern, "description": key });
-        headers.insert("Convoke".to_owned(), header);
+        let key = "The command completes once for each key, however often it is sent or enqueued. Use the same key when you retry.";
+        let header = json!({ "type": "string", "pattern": "^[!-~]{1,255}$", "description": key });
+        headers.insert("Idempotency-Key".to_owned(), header);
     }
-    let headers = json!({ "type": "object", "properties": headers });
+    let mut headers = json!({ "type": "object", "properties": headers });
+    if let Some(name) = tenant_header.map(|name| format!("x-{name}")) {
+        headers["properties"][&name] =
+            json!({ "type": "string", "pattern": "^[A-Za-z0-9_.-]{1,64}$", "description": "The tenant." });
+        if contract.kind != MessageKind::Event && handler.is_none_or(|handler| handler.schedule.is_none()) {
+            headers["required"] = json!([name]);
+        }
+    }
     let message = json!({ "name": name, "contentType": content_type, "headers": headers });
     typed(message, handler.map(|handler| &handler.message), contract.payload.as_ref())
 }

@@ -186,7 +186,12 @@ impl RequestResponder {
             Ok(read) => (read.envelope, read.codec),
             Err(text) => {
                 let failed = Response::Failed(DeliveryError::Undecodable(text));
-                answer(&self.server.link, message.reply.as_ref(), Codec::default(), failed);
+                answer(
+                    &self.server.link,
+                    message.reply.as_ref(),
+                    wire::codec_of_unreadable(&message),
+                    failed,
+                );
                 return false;
             }
         };

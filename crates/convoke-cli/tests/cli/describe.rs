@@ -98,6 +98,19 @@ fn asyncapi_tells_a_stranger_where_messages_go_and_what_is_in_them() {
 }
 
 #[test]
+fn asyncapi_names_the_headers_of_keys_and_tenants_and_the_subject_of_jobs() {
+    let mut described: Value = serde_json::from_str(&description()).expect("it is JSON");
+    described["tenant_header"] = "org".into();
+    let api = with_input(&["describe", "--format", "asyncapi"], &described.to_string()).ended(0).json();
+    let [command, event] =
+        ["orders.place.v1", "orders.placed.v1"].map(|name| &api["components"]["messages"][name]["headers"]);
+    assert_eq!(command["properties"]["Idempotency-Key"]["type"], "string");
+    assert_eq!((&command["required"], &event["required"]), (&json!(["x-org"]), &Value::Null));
+    assert_eq!(event["properties"]["x-org"]["type"], "string");
+    assert_eq!(api["channels"]["orders.place.v1"]["x-job-address"], "convoke.job.64.orders.place.v1");
+}
+
+#[test]
 fn the_permissions_of_a_service_follow_its_handlers_and_are_ready_for_the_servers_configuration() {
     let asked = ["describe", "--format", "nats-permissions"];
     let ran = with_input(&asked, &description()).ended(0);

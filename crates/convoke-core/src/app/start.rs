@@ -87,6 +87,7 @@ impl Built {
             self.registered.iter().map(|handler| &handler.info),
             singletons,
             keeps,
+            self.tenant_header.clone(),
         )
     }
 

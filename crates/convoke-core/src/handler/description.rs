@@ -34,6 +34,9 @@ pub struct Description {
     /// The wire names of the events that the service keeps for rebuilds.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keeps: Vec<String>,
+    /// The message header that holds the tenant, if the service has tenants. On NATS, its name has the prefix `x-`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant_header: Option<String>,
     /// The messages that others exchange with the service, with their schemas.
     #[serde(flatten)]
     pub contracts: Contracts,
@@ -84,6 +87,7 @@ impl Description {
         handlers: impl Iterator<Item = &'a HandlerInfo>,
         singletons: Vec<String>,
         keeps: Vec<String>,
+        tenant_header: Option<String>,
     ) -> Self {
         let mut handlers: Vec<_> = handlers.map(Described::of).collect();
         let order = |kind| MessageKind::ALL.iter().position(|known| *known == kind);
@@ -92,7 +96,16 @@ impl Description {
         let (service, namespace) = (identity.service.clone(), identity.namespace.clone());
         let handled = |name| handlers.iter().any(|handler| handler.name == name);
         let contracts = Contracts::of(|entry| entry.kind == MessageKind::Event || handled(entry.name));
-        Self { format: Self::FORMAT, service, namespace, handlers, singletons, keeps, contracts }
+        Self {
+            format: Self::FORMAT,
+            service,
+            namespace,
+            handlers,
+            singletons,
+            keeps,
+            tenant_header,
+            contracts,
+        }
     }
 }
 

@@ -18,6 +18,7 @@ mod leader_only;
 mod node_run;
 mod parking;
 mod policy;
+mod republished;
 mod retry;
 mod service;
 mod work;
@@ -61,6 +62,7 @@ pub(crate) struct ConsumerHandlers {
     /// By wire name.
     handlers: HashMap<&'static str, Vec<EndpointServer>>,
     order: KeyOrder,
+    viewed: republished::ViewedEvents,
     lanes: EventLanes,
     retries: RetryLoop,
     dead_letters: DeadLetterWriter,
@@ -110,8 +112,8 @@ impl ConsumerHandlers {
         let retries = RetryLoop { node: node.clone(), policy, repeats_until: 0.into() };
         let dead_letters =
             DeadLetterWriter { node: node.clone(), subscription: subscription.clone(), policy };
-        let order = KeyOrder::default();
-        Self { node, subscription, tracking, policy, handlers, order, lanes, retries, dead_letters }
+        let (order, viewed) = (KeyOrder::default(), republished::ViewedEvents::default());
+        Self { node, subscription, tracking, policy, handlers, order, viewed, lanes, retries, dead_letters }
     }
 
     /// Lets a group keep its claims under the name that `other` returns for it, and so share them with that group.
@@ -245,6 +247,10 @@ impl ConsumerHandlers {
     /// Runs one handler to its end, and records that. Paths with a claim are boxed, so that this future stays small.
     async fn run(&self, work: &HandlerWork) -> WorkDone {
         match &self.tracking {
+            Tracking::Node(checkpoint) if republished::is_possible(work) => {
+                Box::pin(republished::run_on_node(self, checkpoint, work)).await
+            }
+            Tracking::View if republished::is_possible(work) && self.viewed.skips(work) => WorkDone::Handled,
             Tracking::Node(_) if let Some(run) = NodeRun::of(self, work) => run.run().await,
             Tracking::Node(checkpoint) if work.arrived.replay.is_some() => {
                 Box::pin(claimed_run::run_replay(self, checkpoint, work)).await

@@ -137,7 +137,7 @@ impl Context {
         self.envelope()?.causation
     }
 
-    /// The command's idempotency key, if the caller set one.
+    /// The idempotency key of the command or event, if its sender set one.
     pub fn idempotency_key(&self) -> Option<&str> {
         self.envelope()?.idempotency_key.as_deref()
     }

@@ -4,6 +4,7 @@ mod attempt_end;
 mod counters;
 mod fingerprints;
 mod idempotent;
+mod key_header;
 mod leader_only;
 mod run;
 mod serve;

@@ -3,6 +3,7 @@
 mod describe;
 mod errors;
 mod headers;
+mod keyed_events;
 mod layers;
 mod leases;
 mod module_layers;

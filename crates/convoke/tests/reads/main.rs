@@ -7,6 +7,7 @@ mod fresh;
 mod incomplete;
 mod lab;
 mod newer_release;
+mod other_publishers;
 mod planted;
 mod projections;
 mod rebuilds;

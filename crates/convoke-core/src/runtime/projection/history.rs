@@ -14,7 +14,11 @@ use crate::{
         projection::{KeptEvent, LOCAL_EPOCH, ProjectionRecord, ProjectionStore},
         transport::{Incoming, Outgoing, PARTITION_UNKEYED, Position, TransportError, TransportErrorKind},
     },
-    message::{Event, Message, MessageKind, codec::Limits, payload::Payload},
+    message::{
+        Event, Message, MessageKind,
+        codec::{Codec, Limits},
+        payload::Payload,
+    },
     runtime::{
         staging::{StagedDue, StagedItem},
         tenant::tenant_key,
@@ -128,7 +132,12 @@ pub(super) fn check_format(row: &KeptEvent) -> Result<(), NewerFormat> {
 pub(super) fn event_of(
     &KeptEvent { position, id, stored, ref bytes, .. }: &KeptEvent,
 ) -> Result<Incoming, String> {
-    let Outgoing { name, payload, envelope, .. } = StagedRow { id, bytes: bytes.clone() }.staged()?.message;
+    let Outgoing { name, mut payload, envelope, .. } =
+        StagedRow { id, bytes: bytes.clone() }.staged()?.message;
+    // Earlier releases kept JSON without a content type as MessagePack.
+    if let Payload::Bytes { codec: codec @ Codec::MessagePack, bytes } = &mut payload {
+        *codec = Codec::detect(bytes);
+    }
     let (position, stored) = (Some(position), Some(stored));
     Ok(Incoming { name: name.into(), payload, envelope, received: Instant::now(), position, stored })
 }
