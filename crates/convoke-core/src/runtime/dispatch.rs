@@ -43,6 +43,7 @@ use crate::{
     },
     runtime::{
         context::{MistakeLines, RunDeadline},
+        circuit::HandlerCircuit,
         limits::SharedLimits,
         metrics::{HandlerMetrics, NotAdmitted},
         node::NodeInner,
@@ -137,6 +138,7 @@ pub(crate) struct HandlerEndpoint {
     pub(crate) place: usize,
     pub(crate) counters: HandlerCounters,
     pub(crate) gate: AdmissionGate,
+    pub(crate) circuit: HandlerCircuit,
     /// `None` if the handler has no limits across nodes.
     limits: Option<Box<SharedLimits>>,
     /// Stored messages line up here for admission, so that a request waits behind one of them and not behind a backlog.
@@ -183,6 +185,7 @@ impl HandlerEndpoint {
             counters: HandlerCounters::default(),
             metrics: HandlerMetrics::new(node, info.name, &info.title),
             gate: AdmissionGate::new(concurrency, config.queue_max),
+            circuit: HandlerCircuit::default(),
             timeout: info.options.timeout.unwrap_or(config.handler_timeout),
             attempts_max: info.options.attempts.unwrap_or(config.attempts_max),
             backoff: info.options.backoff.unwrap_or(config.backoff),
@@ -208,6 +211,7 @@ impl HandlerEndpoint {
     /// Refuses what this node cannot do now: a query while its read model is being built, and new work when the outbox is full and
     /// this handler is one that fills it.
     pub(crate) fn admit_run(&self, node: &NodeInner) -> Result<(), DeliveryError> {
+        self.circuit.admit_request(&self.info.title)?;
         if self.awaits_read_model(node) {
             return Err(DeliveryError::NotReady);
         }
