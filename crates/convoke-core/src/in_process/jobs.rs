@@ -3,9 +3,10 @@ use std::{
     collections::{BTreeMap, HashMap},
     pin::pin,
     sync::Arc,
+    time::Duration,
 };
 
-use tokio::sync::Notify;
+use tokio::{sync::Notify, time::sleep};
 
 use super::{
     bus::BusHub,
@@ -22,6 +23,8 @@ use crate::{
 
 /// The most unsettled commands of one type, including delayed ones. Each type has its own limit, so a full queue blocks no other.
 const JOBS_PER_TYPE_MAX: usize = 131_072;
+/// The interval at which a reader asks a consumer that had no room for a waiting command.
+const ASK_EVERY: Duration = Duration::from_millis(250);
 
 /// The enqueued commands of a bus that are due and not settled.
 #[derive(Default)]
@@ -132,7 +135,8 @@ impl JobReader {
         while self.membership.is_here() {
             let mut stored = pin!(self.bus.stored.notified());
             stored.as_mut().enable(); // before the look, so that no command is missed
-            if let Some((name, sequence, underway)) = self.take() {
+            let mut lacks_room = false;
+            if let Some((name, sequence, underway)) = self.take(&mut lacks_room) {
                 self.hand_over(name, sequence, underway);
                 tokio::task::consume_budget().await;
                 continue;
@@ -142,17 +146,23 @@ impl JobReader {
                 () = &mut left => return,
                 () = stored => {}
                 () = self.in_flight.settled.notified() => {}
+                () = async { sleep(ASK_EVERY).await }, if lacks_room => {}
             }
         }
     }
 
     /// Takes the oldest command that this node may run. It leaves what it handed back to other readers, if there are any.
-    fn take(&self) -> Option<(&'static str, u64, [PendingItem; 2])> {
+    /// Sets `lacks_room` if the consumer declined one.
+    fn take(&self, lacks_room: &mut bool) -> Option<(&'static str, u64, [PendingItem; 2])> {
         let mut queues = self.bus.jobs.queues.lock();
         let mut in_flight = self.in_flight.by_name.lock();
         let candidates = queues.waiting.iter().filter_map(|(name, queue)| {
             let readers = queues.readers.get(name).filter(|readers| readers.contains_key(&self.id))?;
             if in_flight.get(name).is_some_and(|count| *count >= self.in_flight_max) {
+                return None;
+            }
+            if self.consume.job_room(name) == Some(0) {
+                *lacks_room = true;
                 return None;
             }
             let (sequence, _) = queue.iter().find(|(_, by)| readers.len() == 1 || **by != Some(self.id))?;

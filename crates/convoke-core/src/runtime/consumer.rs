@@ -5,7 +5,7 @@
 //! 2. `ConsumerHandlers::handle_in_turn` waits for that turn, and starts each handler.
 //! 3. `ConsumerHandlers::run` picks how the run is recorded: in the checkpoint (`node_run`), under a claim (`claimed_run`),
 //!    or not at all.
-//! 4. `RetryLoop` runs the handler. If the retries are exhausted, `DeadLetterWriter` stores the message.
+//! 4. `RetryLoop` runs the handler whenever its circuit allows. If the retries are exhausted, `DeadLetterWriter` stores the message.
 //!
 //! `ConsumerHandlers::new` turns the kind of subscription into a `Tracking` and a `Policy`. Later steps see only those.
 mod checkpoint;
@@ -21,6 +21,7 @@ mod policy;
 mod republished;
 mod retry;
 mod service;
+mod survival;
 mod work;
 
 use std::{collections::HashMap, sync::Arc, task::Poll};
@@ -50,7 +51,7 @@ use node_run::NodeRun;
 use policy::{GiveUp, KeyRule, Policy};
 use retry::{RecordedIn, RetryLoop};
 pub(crate) use service::ConsumerService;
-use work::{ArrivedMessage, HandlerWork, WorkDone};
+use work::{ArrivedMessage, HandlerWork, UnfinishedWork, WorkDone};
 
 /// The handlers of one subscription on this node.
 pub(crate) struct ConsumerHandlers {
@@ -171,6 +172,7 @@ impl ConsumerHandlers {
             Ok(entered) => entered,
             Err(failed) => return Box::pin(self.skip_unreadable(arrived, failed)).await,
         };
+        let _unfinished = UnfinishedWork::count(&works);
         self.lanes.turn(&mut ticket, &arrived.incoming).await;
         let stopping = match &*works {
             [work] => matches!(self.handle(work, ticket.key()).await, WorkDone::Stopping),

@@ -251,6 +251,7 @@ impl<'a> RunningStep<'a> {
         }
         record.finish(self.name, step);
         trail.queue_result(self.name);
+        trail.change(self.name, |step| step.has_run = true);
     }
 
     /// Locks the record for storing this step's result.
@@ -407,6 +408,20 @@ impl Context {
     /// Returns `true` if this attempt finished a step, and so got further than the one before.
     pub(crate) fn got_on(&self) -> bool {
         self.used_steps().is_some_and(|steps| steps.got_on.load(Ordering::Relaxed))
+    }
+
+    /// The step at which this attempt failed or timed out.
+    pub(crate) fn failed_step(&self, fault: &Fault) -> Option<String> {
+        let in_trail = || self.used_steps()?.trail.lock().last_failed().map(str::to_owned);
+        fault.step().map(str::to_owned).or_else(in_trail)
+    }
+
+    /// Returns `true` if this attempt did the work of a step or, given `None`, all the work outside steps. A stored result says
+    /// nothing about the step's dependency. Names can differ between messages, so a whole run stands for any step.
+    pub(crate) fn got_past(&self, step: Option<&str>, is_completed: bool) -> bool {
+        let Some((step, steps)) = step.zip(self.used_steps()) else { return is_completed && step.is_none() };
+        let trail = steps.trail.lock();
+        trail.get(step).is_some_and(|step| step.has_run) || (is_completed && !trail.has_stored_results())
     }
 }
 

@@ -67,6 +67,8 @@ pub(super) struct TrailStep {
     pub(super) is_abandoned: bool,
     /// True if the step was dropped before the attempt could know whether it has a stored result.
     pub(super) is_dropped_early: bool,
+    /// True if the step got its result in this attempt, and not from the record.
+    pub(super) has_run: bool,
 }
 
 impl TrailStep {
@@ -122,6 +124,7 @@ impl StepTrail {
             is_replayed: false,
             is_abandoned: false,
             is_dropped_early: false,
+            has_run: false,
         };
         self.steps.insert(name.to_owned(), step);
         Ok(())
@@ -216,6 +219,18 @@ impl StepTrail {
         if let Some(step) = self.steps.get_mut(name) {
             change(step);
         }
+    }
+
+    /// Returns `true` if a step returned the result of an earlier attempt.
+    pub(super) fn has_stored_results(&self) -> bool {
+        self.steps.values().any(|step| step.is_answered() && !step.has_run)
+    }
+
+    /// The latest step that ran and ended without a result, other than a wait.
+    pub(super) fn last_failed(&self) -> Option<&str> {
+        let has_failed = |step: &TrailStep| step.wait.is_none() && !step.is_replayed && !step.is_answered();
+        let failed = self.steps.iter().filter(|(_, step)| has_failed(step));
+        failed.max_by_key(|(_, step)| step.begun).map(|(name, _)| name.as_str())
     }
 
     /// The steps that the handler leaves behind by beginning the step `name`.

@@ -109,6 +109,18 @@ pub(super) async fn attach(
     Ok(AttachedConsumer { acknowledged, ..consumer.attached(&state, &info, start, cursor) })
 }
 
+/// Resets the count of crashes at a graceful shutdown, so that deployments do not dead-letter an event that is only waiting.
+pub(super) async fn forget_crashes(consumer: &EventConsumer, name: &str) -> Result<(), Error> {
+    let stream = consumer.names.stream(consumer.source);
+    let progress = consumer.progress(&stream, name).await?;
+    if progress.metadata(CRASHES).unwrap_or(0_u32) == 0 {
+        return Ok(());
+    }
+    let mut config = progress.config;
+    config["metadata"][CRASHES] = "0".into();
+    consumer.write(&stream, name, config, "update").await.map(drop)
+}
+
 /// Saves the start in the checkpoint, which decides if the consumer is lost.
 async fn save_start(consumer: &EventConsumer, stream: &StreamInfo, start: u64) -> Result<(), Error> {
     let at = |sequence| Position { epoch: stream.epoch(), sequence };

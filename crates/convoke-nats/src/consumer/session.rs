@@ -9,10 +9,11 @@ use std::{borrow::Cow, collections::VecDeque, pin::pin, sync::atomic::Ordering, 
 use async_nats::{Message, StatusCode, Subject, Subscriber};
 use convoke_core::backend::transport::{InFlightWindow, Incoming};
 use futures_util::future::Fuse;
-use tokio::time::{Instant, interval_at, timeout};
+use tokio::time::{Instant, interval_at, sleep, timeout};
 
 use super::{
     AttachedConsumer, ConsumerCursor, EventConsumer, Settling, ack::NAK, heartbeat::ServerSilence, pull,
+    resume,
 };
 use crate::{
     base::{
@@ -30,8 +31,12 @@ use crate::{
 const ROOM_WAIT: Duration = Duration::from_secs(2);
 /// The longest time that the server may take to stop sending when a node leaves.
 const LEAVE_MAX: Duration = Duration::from_secs(5);
+/// The longest time that a leaving node spends on resetting its count of crashes.
+const FORGET_MAX: Duration = Duration::from_millis(500);
 /// Progress is not reported more often than an ack wait this short needs.
 const ACK_WAIT_MIN: Duration = Duration::from_millis(20);
+/// The interval at which a handler that has no room for jobs is asked again.
+const ASK_EVERY: Duration = Duration::from_millis(250);
 
 /// Why a session ended.
 pub(crate) enum SessionEnd {
@@ -93,6 +98,12 @@ pub(super) async fn run(
             drop(post(consumer.server.link.client(), &ack.subject, None, NAK));
         }
     }
+    if matches!(end, SessionEnd::Left)
+        && consumer.settling.checkpoint().is_some()
+        && consumer.server.link.is_connected()
+    {
+        drop(timeout(FORGET_MAX, resume::forget_crashes(consumer, &session.attached.name)).await); // or one more is counted
+    }
     if session.met_newer {
         drop(timeout(dispatch::NEWER_PAUSE, consumer.told_to_end()).await); // either ends the pause
     }
@@ -142,10 +153,11 @@ impl<'a> ConsumerSession<'a> {
                 progress::tell(self.consumer, &self.cursor.flight);
             }
             self.extra = window.as_ref().map_or(0, InFlightWindow::extra);
+            let room = self.job_room();
             match &self.lacks {
                 Some(name) if self.cursor.flight.len() == 0 => return SessionEnd::Lacks(name.clone()),
                 Some(_) => {}
-                None => self.ask_for_more(),
+                None => self.ask_for_more(room),
             }
             if self.consumer.source == StreamSource::Events && !self.consumer.in_order() {
                 self.tell_caught_up();
@@ -164,6 +176,7 @@ impl<'a> ConsumerSession<'a> {
                 },
                 place = self.consumer.settling.place(), if !self.backlog.is_empty() => self.hand_over_next(place),
                 () = widened(window.as_ref(), self.extra), if self.pull.outstanding() == 0 => {}
+                () = async { sleep(ASK_EVERY).await }, if room == Some(0) => {}
                 found = &mut self.lookup => found.iter().for_each(|found| self.looked_up(found)),
                 changed = link.changed() => {
                     if changed.is_err() || link.borrow_and_update().breaks != breaks {
@@ -183,7 +196,13 @@ impl<'a> ConsumerSession<'a> {
         }
     }
 
-    fn ask_for_more(&mut self) {
+    /// The number of further jobs that the handler can use. Others stay at the server, which counts each delivery.
+    fn job_room(&self) -> Option<usize> {
+        self.cursor.window.as_ref()?;
+        self.consumer.consume.job_room(self.consumer.spec.names.first()?)
+    }
+
+    fn ask_for_more(&mut self, room: Option<usize>) {
         let has_suspects = self.cursor.has_suspects();
         // The consumers of a group share the extra places, so each also counts the events for which it has no place.
         let extra = if has_suspects { 0 } else { self.extra };
@@ -193,6 +212,7 @@ impl<'a> ConsumerSession<'a> {
             None if has_suspects => 1,
             None => self.consumer.spec.in_flight_max.max(1),
         };
+        let limit = room.map_or(limit, |room| limit.min(in_flight.saturating_add(room)));
         let Some(events) = self.pull.wanted(in_flight, limit) else {
             return;
         };

@@ -122,6 +122,10 @@ impl Consume for FaultyDeliveries {
         self.inner.window()
     }
 
+    fn job_room(&self, name: &str) -> Option<usize> {
+        self.inner.job_room(name)
+    }
+
     fn needs_resume(&self) -> bool {
         self.inner.needs_resume()
     }

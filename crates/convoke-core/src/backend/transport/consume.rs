@@ -58,6 +58,14 @@ pub trait Consume: Send + Sync + 'static {
     fn window(&self) -> Option<InFlightWindow> {
         None
     }
+    /// Returns how many more enqueued commands with this wire name the consumer can use now, or `None` if only
+    /// [`ConsumeSpec::in_flight_max`] limits them. A wrapper forwards this method.
+    ///
+    /// While it returns `Some(0)`, leave the commands to other nodes, and ask again a few times a second.
+    fn job_room(&self, name: &str) -> Option<usize> {
+        let _ = name;
+        None
+    }
     /// Returns `true` if the checkpoint has moved back. Events are requeued until the transport attaches again.
     fn needs_resume(&self) -> bool {
         false

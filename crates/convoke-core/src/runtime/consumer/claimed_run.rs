@@ -4,11 +4,15 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use tracing::warn;
 
-use super::{ConsumerHandlers, HandlerWork, NodeCheckpoint, RecordedIn, WorkDone, retry::RunsEnded};
+use super::{
+    ConsumerHandlers, HandlerWork, NodeCheckpoint, RecordedIn, WorkDone, retry::RunsEnded,
+    survival::has_survived,
+};
 use crate::{
     backend::store::{ClaimKey, StoredOutcome},
     message::outcome::Fault,
     runtime::{
+        circuit::{Stage, TrackedMessage},
         claim::{ClaimEnd, ClaimedMessage, OwnedClaim, Waiter},
         outbox::CommitError,
     },
@@ -16,7 +20,7 @@ use crate::{
 };
 
 /// A group's event that was started this often and never finished is dead-lettered, because it probably crashes each node
-/// that runs it. Each replay allows as many again.
+/// that runs it. Each replay allows as many again, and an event that is waiting for an outage to end is spared (`survival`).
 const CLAIMS_MAX: u32 = 30;
 
 /// The text in the dead letter of a command whose key was used for another command.
@@ -86,6 +90,9 @@ impl ClaimedRun<'_> {
     async fn run(&self, key: ClaimKey, fingerprint: u128) -> WorkDone {
         let (dead_letters, work) = (&self.consumer.dead_letters, self.work);
         let incoming = &*work.arrived.incoming;
+        if !TrackedMessage::new(&work.server, incoming).turn(Stage::Claim).await {
+            return WorkDone::Stopping;
+        }
         let (message_id, fingerprint) = workflow::first_run(&incoming.envelope, fingerprint);
         let message = ClaimedMessage {
             server: &work.server,
@@ -119,7 +126,8 @@ impl ClaimedRun<'_> {
         let (arrived, handler) = (&work.arrived, work.title());
         // The broker counts other messages' deliveries. In a group, its count restarts whenever a partition changes its reader.
         let claims_max = CLAIMS_MAX.saturating_mul(arrived.replays().saturating_add(1));
-        let ended = if self.in_group && claim.attempt > claims_max {
+        let is_suspect = self.in_group && claim.attempt > claims_max;
+        let ended = if is_suspect && !claim.guard(Box::pin(has_survived(node, &claim))).await? {
             let error = format!(
                 "it was started {} times and never finished: each node that took it crashed, hung or was restarted",
                 claim.attempt

@@ -115,6 +115,8 @@ pub(super) async fn run_on_leader(consumer: &ConsumerHandlers, work: &HandlerWor
                     done => Some(done),
                 }
             }
+            // Forwarded again and again, a paused job would fill the leader's queue.
+            Leadership::Follower { .. } if work.endpoint().circuit.is_paused() => None,
             Leadership::Follower { leader } if leader.node != node.identity.node => {
                 forward(consumer, leading, &leader, work).await
             }

@@ -9,7 +9,7 @@ use crate::runtime::{dispatch::EndpointServer, node::EventFate};
 pub(super) struct Policy {
     pub(super) ordering: KeyRule,
     pub(super) on_give_up: GiveUp,
-    /// True if a failure shows in the node's health. Jobs do not, because their senders can make them fail.
+    /// True if a dead letter shows in the node's health. Jobs do not, because their senders can make them fail.
     pub(super) reports_health: bool,
     /// True for enqueued commands. Each has a job state, and the broker deletes it when it is acknowledged.
     pub(super) is_job: bool,

@@ -11,18 +11,19 @@ use std::{
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use super::{GiveUp, HandlerWork, Policy};
+use super::{GiveUp, HandlerWork, Policy, survival::note_survived};
 use crate::{
     backend::{coordinator::leadership::Fence, format::NewerFormat},
     base::clock::millis,
     handler::behavior::{Answer, Delivery},
     message::{error::joined, outcome::Fault},
     runtime::{
+        circuit::{HandlerCircuit, Stage, TrackedMessage, Verdict},
         claim::OwnedClaim,
         context::{Context, OutcomeRecord},
         dispatch::AttemptEnd,
         limits::ExclusiveKey,
-        node::{EventFate, NodeInner},
+        node::NodeInner,
         shared::{AWAY_PAUSE, store_backoff},
         staging::StagedMessages,
     },
@@ -71,18 +72,20 @@ struct Reruns {
     attempts: u32,
     /// The runs that met an unavailable store.
     outages: u32,
-    /// Since when runs have been postponed or have met an unavailable store, without making progress.
+    /// Since when the message has been waiting for a dependency without making progress, on its circuit's clock.
     stalled_since: Option<Instant>,
 }
 
 impl Reruns {
-    fn stalled_for(&self) -> Duration {
-        self.stalled_since.map(|since| since.elapsed()).unwrap_or_default()
+    fn stalled_for(&self, circuit: &HandlerCircuit) -> Duration {
+        self.stalled_since.map(|since| circuit.clock() - since).unwrap_or_default()
     }
 
     /// Returns `true` if the message may stall for `delay` more.
-    fn may_stall(&mut self, delay: Duration, patience: Duration) -> bool {
-        self.stalled_since.get_or_insert_with(Instant::now).elapsed().saturating_add(delay) <= patience
+    fn may_stall(&mut self, delay: Duration, work: &HandlerWork) -> bool {
+        let now = work.endpoint().circuit.clock();
+        (now - *self.stalled_since.get_or_insert(now)).saturating_add(delay)
+            <= work.server.node.config.patience
     }
 }
 
@@ -110,8 +113,11 @@ impl RetryLoop {
     pub(super) async fn run(&self, work: &HandlerWork, record: RecordedIn<'_>) -> RunsEnded {
         let (node, endpoint) = (&self.node, work.endpoint());
         let mut reruns = Reruns::default();
-        while !node.is_stopping() {
+        let mut tracked = TrackedMessage::new(&work.server, &work.arrived.incoming);
+        let mut has_survived = false;
+        while !node.is_stopping() && tracked.turn(Stage::Attempt).await {
             if endpoint.admit_run(node).is_err() {
+                tracked.end_attempt(false);
                 Box::pin(node.pause(AWAY_PAUSE)).await; // the outbox is full, or a read model is not ready
                 continue;
             }
@@ -127,17 +133,23 @@ impl RetryLoop {
             let witness = if let RecordedIn::Claim(claim) = record { Some(claim.witness(&cx)) } else { None };
             let delivered = endpoint.run(node, Delivery { body: work.body.clone(), cx: cx.clone() }).await;
             drop(witness);
+            let is_completed = delivered.as_ref().is_ok_and(|answer| !answer.is_rejected());
+            if is_completed || cx.got_on() {
+                tracked.progressed(|step| cx.got_past(step, is_completed));
+            }
             let delivered = match delivered {
                 // It was cancelled, which is not an attempt.
                 Err(_) if fence.is_some_and(|fence| !node.leads_in(fence.term)) => {
                     return RunsEnded::Stopping;
                 }
-                Err(error) => match Box::pin(cx.end_failed_run(error, reruns.stalled_for())).await {
-                    FailedRun::Failed(error) => Err(error),
-                    FailedRun::RunAgain => continue,
-                    FailedRun::Suspended => return RunsEnded::Waits,
-                    FailedRun::HandBack => return RunsEnded::Stopping,
-                },
+                Err(error) => {
+                    match Box::pin(cx.end_failed_run(error, reruns.stalled_for(&endpoint.circuit))).await {
+                        FailedRun::Failed(error) => Err(error),
+                        FailedRun::RunAgain => continue,
+                        FailedRun::Suspended => return RunsEnded::Waits,
+                        FailedRun::HandBack => return RunsEnded::Stopping,
+                    }
+                }
                 answered => answered,
             };
             let next = match AttemptEnd::of(delivered) {
@@ -145,6 +157,7 @@ impl RetryLoop {
                     node.failing.works(work.title());
                     work.count_delivered();
                     if answer.is_rejected() {
+                        tracked.end_attempt(true);
                         Box::pin(cx.withdraw_lost_waits()).await;
                     }
                     return RunsEnded::Answered(
@@ -154,53 +167,99 @@ impl RetryLoop {
                         cx.exclusive.get().cloned(),
                     );
                 }
-                end => self.decide_rerun(end, &cx, work, &mut reruns),
+                end => self.decide_rerun(end, &cx, work, &mut reruns, &mut tracked),
             };
             if let ControlFlow::Break(RunsEnded::GaveUp { .. }) = next {
                 Box::pin(cx.withdraw_lost_waits()).await;
             }
             drop(cx); // releases the exclusive key
-            match next {
-                ControlFlow::Continue(pause) => Box::pin(node.pause(pause)).await,
+            let pause = match next {
+                ControlFlow::Continue(pause) => pause,
                 ControlFlow::Break(ended) => return ended,
+            };
+            if !std::mem::replace(&mut has_survived, true) {
+                Box::pin(self.note_survived(work, record, &tracked)).await;
             }
+            Box::pin(node.pause(pause)).await;
+        }
+        if !has_survived {
+            Box::pin(self.note_survived(work, record, &tracked)).await;
         }
         RunsEnded::Stopping
     }
 
-    fn decide_rerun(&self, end: AttemptEnd, cx: &Context, work: &HandlerWork, reruns: &mut Reruns) -> Next {
+    /// Keeps a group's claim from counting as a crash.
+    async fn note_survived(&self, work: &HandlerWork, record: RecordedIn<'_>, tracked: &TrackedMessage<'_>) {
+        let counts_crashes = work.endpoint().info.options.group.is_some();
+        if let (RecordedIn::Claim(claim), true) = (record, counts_crashes && tracked.is_patient()) {
+            note_survived(&self.node, claim).await;
+        }
+    }
+
+    fn decide_rerun(
+        &self,
+        end: AttemptEnd,
+        cx: &Context,
+        work: &HandlerWork,
+        reruns: &mut Reruns,
+        tracked: &mut TrackedMessage<'_>,
+    ) -> Next {
         if cx.got_on() {
             *reruns = Reruns::default();
         }
         let next = match end {
-            AttemptEnd::Completed(_) | AttemptEnd::NotAdmitted => return ControlFlow::Continue(AWAY_PAUSE),
+            AttemptEnd::Completed(_) | AttemptEnd::NotAdmitted => {
+                tracked.end_attempt(false);
+                return ControlFlow::Continue(AWAY_PAUSE);
+            }
             AttemptEnd::Postponed(delay) => self.after_postponement(delay, work, reruns),
             AttemptEnd::StoreUnavailable(fault) => self.after_store_outage(&fault, work, reruns),
-            AttemptEnd::Failed(fault) => self.after_failure(fault, cx, work, reruns),
+            AttemptEnd::Failed(fault) => self.after_failure(fault, cx, work, reruns, tracked),
         };
+        tracked.end_attempt(true);
         if let (ControlFlow::Continue(_), Some(metrics)) = (&next, &work.endpoint().metrics) {
             metrics.retries.add(1);
         }
         next
     }
 
-    fn after_failure(&self, fault: Fault, cx: &Context, work: &HandlerWork, reruns: &mut Reruns) -> Next {
-        reruns.attempts += 1;
-        let (endpoint, attempts) = (work.endpoint(), reruns.attempts);
-        if fault.is_poison() || attempts >= endpoint.attempts_max {
+    fn after_failure(
+        &self,
+        fault: Fault,
+        cx: &Context,
+        work: &HandlerWork,
+        reruns: &mut Reruns,
+        tracked: &mut TrackedMessage<'_>,
+    ) -> Next {
+        reruns.attempts = reruns.attempts.saturating_add(1);
+        let (endpoint, attempts, is_patient) = (work.endpoint(), reruns.attempts, tracked.is_patient());
+        if fault.is_poison() || (!is_patient && attempts >= endpoint.attempts_max) {
             return self.give_up(fault, attempts, work);
         }
-        self.policy.report(&work.server, &work.arrived, EventFate::Retried, &fault);
+        let (error, patience) = (joined(&fault.chain()), self.node.config.patience);
+        if is_patient && !reruns.may_stall(Duration::ZERO, work) {
+            let error = format!("the handler failed for longer than `patience` ({patience:?}): {error}");
+            return self.give_up(Fault::new(error), attempts, work);
+        }
         let pause = fault.retry_after().unwrap_or_else(|| self.node.backoff(endpoint.backoff, attempts));
-        let again_in = Duration::from_millis(millis(pause)); // nobody reads nanoseconds
-        let error = joined(&fault.chain());
-        cx.log(|| warn!(attempts, ?again_in, error, "a handler failed; retrying"));
+        match tracked.failed(work.arrived.shown(), cx.failed_step(&fault), fault.to_string()) {
+            Verdict::Exhausted => return self.give_up(fault, attempts, work),
+            Verdict::Retry => {
+                let again_in = Duration::from_millis(millis(pause)); // nobody reads nanoseconds
+                cx.log(|| warn!(attempts, ?again_in, error, "a handler failed; retrying"));
+            }
+            Verdict::Outage { is_log_due: true } => {
+                let waiting = endpoint.circuit.status().waiting;
+                cx.log(|| warn!(waiting, error, "a handler keeps failing; its messages are waiting"));
+            }
+            Verdict::Outage { is_log_due: false } => {}
+        }
         ControlFlow::Continue(pause)
     }
 
     fn after_postponement(&self, delay: Duration, work: &HandlerWork, reruns: &mut Reruns) -> Next {
         let (delay, patience) = (delay.max(POSTPONEMENT_MIN), self.node.config.patience);
-        if !reruns.may_stall(delay, patience) {
+        if !reruns.may_stall(delay, work) {
             let error =
                 format!("the handler postponed the message for longer than `patience` ({patience:?})");
             return self.give_up(Fault::new(error), reruns.attempts, work);
@@ -220,7 +279,7 @@ impl RetryLoop {
             return ControlFlow::Continue(pause);
         }
         let error = joined(&fault.chain());
-        if !reruns.may_stall(pause, patience) {
+        if !reruns.may_stall(pause, work) {
             let error = format!("a store was unavailable for longer than `patience` ({patience:?}): {error}");
             return self.give_up(Fault::new(error), reruns.attempts, work);
         }

@@ -78,6 +78,10 @@ impl Consume for ConsumerService {
         self.0.lanes.window()
     }
 
+    fn job_room(&self, name: &str) -> Option<usize> {
+        self.0.handlers.get(name)?.first()?.endpoint.circuit.job_room()
+    }
+
     fn needs_resume(&self) -> bool {
         self.0.checkpoint().is_some_and(NodeCheckpoint::needs_resume)
     }

@@ -46,6 +46,22 @@ pub(super) enum WorkDone {
     Stopping,
 }
 
+/// Counts a message among the unfinished ones of its handlers, until it is dropped.
+pub(super) struct UnfinishedWork<'a>(&'a [HandlerWork]);
+
+impl<'a> UnfinishedWork<'a> {
+    pub(super) fn count(works: &'a [HandlerWork]) -> Self {
+        works.iter().for_each(|work| work.endpoint().circuit.message_received());
+        Self(works)
+    }
+}
+
+impl Drop for UnfinishedWork<'_> {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|work| work.endpoint().circuit.message_finished());
+    }
+}
+
 impl WorkDone {
     pub(super) fn settled(self) -> Settled {
         if matches!(self, Self::Stopping) { Settled::HandBack } else { Settled::Done }

@@ -1,4 +1,4 @@
-//! Reports the failures of event handlers to the node's table of problems.
+//! Reports the events that handlers are no longer retrying to the node's table of problems.
 use std::{sync::Arc, time::Duration};
 
 use crate::{
@@ -16,8 +16,6 @@ pub(crate) struct FailingHandlers(pub(crate) Arc<NodeProblems>);
 /// What happens to an event that a handler failed on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EventFate {
-    /// The handler runs again. Shown until it handles an event.
-    Retried,
     /// The event becomes a dead letter. Shown until the handler handles another one, and for at least a minute.
     DeadLettered,
     /// A view lacks the event. Shown until the node restarts, because later events do not repair the view.
@@ -27,10 +25,6 @@ pub(crate) enum EventFate {
 impl FailingHandlers {
     pub(crate) fn failed(&self, handler: &str, event: &str, fate: EventFate, cause: &str) {
         let (code, shown, what) = match fate {
-            EventFate::Retried => {
-                let what = format!("it failed on {event} and is being retried");
-                (ProblemCode::HandlerRetrying, Shown::UntilCleared(Duration::ZERO), what)
-            }
             EventFate::DeadLettered => {
                 (ProblemCode::HandlerDeadLettered, Shown::UntilCleared(SHOWN_FOR), not_stored_yet(event))
             }
@@ -85,17 +79,6 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_failure_is_told_until_the_handler_works_again() {
-        let failing = FailingHandlers::default();
-        failing.failed("bill", "sold 1", EventFate::Retried, "disk full");
-        check(&failing, &["handler bill: it failed on sold 1 and is being retried: disk full"]);
-        failing.works("ship");
-        check(&failing, &["handler bill: it failed on sold 1 and is being retried: disk full"]);
-        failing.works("bill");
-        check(&failing, &[]);
-    }
-
-    #[tokio::test(start_paused = true)]
     async fn a_dead_letter_is_told_for_a_minute_and_until_the_handler_works_again() {
         let failing = FailingHandlers::default();
         let told = "handler bill: it failed on sold 1, which was dead-lettered: disk full";
@@ -104,7 +87,6 @@ mod tests {
         failing.dead_lettered("bill", "sold 0");
         check(&failing, &["handler bill: it failed on sold 1, and no dead letter is stored yet: disk full"]);
         failing.dead_lettered("bill", "sold 1");
-        failing.failed("bill", "sold 2", EventFate::Retried, "busy");
         failing.works("bill");
         check(&failing, &[told]);
         tokio::time::advance(SHOWN_FOR).await;

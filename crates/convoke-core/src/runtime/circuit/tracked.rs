@@ -1,0 +1,184 @@
+//! One stored message on its way through its handler's circuit.
+use std::{
+    future::pending,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep_until},
+};
+use tracing::info;
+
+use super::{
+    HandlerCircuit, Stage,
+    failing::FailingMessage,
+    state::{CircuitState, WaitingMessage},
+};
+use crate::{
+    backend::transport::Incoming, config::edition::ATTEMPTS_2027, runtime::dispatch::EndpointServer,
+};
+
+/// The interval between the log lines about one outage of one handler.
+const LOG_EVERY: Duration = Duration::from_mins(5);
+
+/// Waits for a message's turns, and reports how its attempts end. Dropping it removes the message from the circuit.
+pub(crate) struct TrackedMessage<'a> {
+    server: &'a EndpointServer,
+    incoming: &'a Incoming,
+    /// Zero until the circuit has to know the message.
+    id: u64,
+    /// The circuit's sequence number when the current attempt started.
+    started: u64,
+    runs: u32,
+    /// True while the current attempt counts towards the circuit's limit.
+    is_limited: bool,
+}
+
+/// What follows a failed attempt.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// The message has used up its attempts.
+    Exhausted,
+    Retry,
+    /// The message is retried, and no other is succeeding either. The log should say so if `is_log_due`.
+    Outage {
+        is_log_due: bool,
+    },
+}
+
+impl<'a> TrackedMessage<'a> {
+    pub(crate) fn new(server: &'a EndpointServer, incoming: &'a Incoming) -> Self {
+        Self { server, incoming, id: 0, started: 0, runs: 0, is_limited: false }
+    }
+
+    fn circuit(&self) -> &'a HandlerCircuit {
+        &self.server.endpoint.circuit
+    }
+
+    /// Returns `true` if the handler waits for outages to end. Otherwise every failure counts as an attempt.
+    pub(crate) fn is_patient(&self) -> bool {
+        let config = &self.server.node.config;
+        config.edition.is_2027()
+            && config.attempts_max == ATTEMPTS_2027
+            && self.server.endpoint.info.options.attempts.is_none()
+    }
+
+    fn id(&mut self) -> u64 {
+        if self.id == 0 {
+            self.id = self.circuit().next_number();
+        }
+        self.id
+    }
+
+    /// Waits until the message may pass. Returns `false` if the node stops first.
+    pub(crate) async fn turn(&mut self, stage: Stage) -> bool {
+        let circuit = self.circuit();
+        self.end_attempt(false);
+        if circuit.is_engaged() && !Box::pin(self.wait(stage)).await {
+            return false;
+        }
+        self.started = circuit.sequence.load(Ordering::Relaxed);
+        self.runs = self.runs.saturating_add(1);
+        true
+    }
+
+    async fn wait(&mut self, stage: Stage) -> bool {
+        let circuit = self.circuit();
+        if circuit.state.lock().has_queue() {
+            let (id, wake) = (self.id(), Arc::new(Notify::new()));
+            let (position, stored) =
+                (self.incoming.position.map_or(0, |at| at.sequence), self.incoming.stored);
+            let waiter = WaitingMessage { id, stage, runs: self.runs, position, stored, wake: wake.clone() };
+            circuit.change(|state| state.waiters.push(waiter));
+            while let Err(again_at) = self.try_pass(stage) {
+                let time_has_come = async {
+                    match again_at {
+                        Some(at) => sleep_until(at).await,
+                        None => pending().await,
+                    }
+                };
+                tokio::select! {
+                    biased;
+                    () = self.server.node.stopping() => return false,
+                    () = wake.notified() => {}
+                    () = time_has_come => {}
+                }
+            }
+        }
+        if let Some(message) = circuit.state.lock().failing.get_mut(&self.id) {
+            message.is_suspect |= std::mem::take(&mut message.was_passed);
+        }
+        true
+    }
+
+    /// Passes if it is this message's turn. Otherwise returns when to look again, if there is such a time.
+    fn try_pass(&mut self, stage: Stage) -> Result<(), Option<Instant>> {
+        let (circuit, id, now) = (self.circuit(), self.id, Instant::now());
+        let mut state = circuit.state.lock();
+        match state.first(stage).filter(|first| first.id == id).and_then(|_| state.opens_at(stage, now)) {
+            Some(at) if at <= now => self.is_limited = state.pass(id, stage, now),
+            again_at => return Err(again_at),
+        }
+        drop(state);
+        circuit.change(|_| {});
+        Ok(())
+    }
+
+    /// Lets the next attempt start. `has_called` is `true` if this one may have reached the dependency.
+    pub(crate) fn end_attempt(&mut self, has_called: bool) {
+        if std::mem::take(&mut self.is_limited) {
+            self.circuit().change(|state| state.end_attempt(has_called));
+        }
+    }
+
+    /// Reports an attempt that made progress. `got_past` says whether it did the work of a workflow step or, given `None`, all
+    /// the work outside steps. A message that got past its own failure starts afresh.
+    pub(crate) fn progressed(&self, got_past: impl Fn(Option<&str>) -> bool) {
+        if !self.circuit().is_engaged() {
+            return;
+        }
+        let has_recovered = self.circuit().change(|state| {
+            let has_recovered = state.was_logged() & state.succeeded(self.started, &got_past);
+            state.failing.remove(&self.id);
+            has_recovered
+        });
+        if has_recovered {
+            info!(handler = self.server.endpoint.info.title, "a failing handler is succeeding again");
+        }
+    }
+
+    /// Reports a failed attempt of the message named `shown`, in a workflow `step` or outside steps.
+    pub(crate) fn failed(&mut self, shown: String, step: Option<String>, error: String) -> Verdict {
+        let (circuit, id, is_patient) = (self.circuit(), self.id(), self.is_patient());
+        let (attempts_max, in_flight_max) =
+            (self.server.endpoint.attempts_max, self.server.node.config.in_flight_max);
+        circuit.change(|state: &mut CircuitState| {
+            let first = FailingMessage::new(shown, self.incoming.stored, state.clock());
+            let message = state.failing.entry(id).or_insert(first);
+            (message.step, message.error, message.failure) = (step, error, circuit.next_number());
+            if !is_patient {
+                Verdict::Retry
+            } else if state.failed(id, attempts_max, in_flight_max) {
+                Verdict::Exhausted
+            } else if state.failing_since().is_some() {
+                Verdict::Outage { is_log_due: state.is_log_due(LOG_EVERY) }
+            } else {
+                Verdict::Retry
+            }
+        })
+    }
+}
+
+impl Drop for TrackedMessage<'_> {
+    fn drop(&mut self) {
+        self.end_attempt(false);
+        if self.id != 0 {
+            self.circuit().change(|state| {
+                state.waiters.retain(|waiter| waiter.id != self.id);
+                state.failing.remove(&self.id);
+            });
+        }
+    }
+}
