@@ -122,3 +122,36 @@ impl HandlerCircuit {
 fn paused(handler: &str) -> DeliveryError {
     DeliveryError::Unavailable(format!("the handler `{handler}` is paused"))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_stops_the_clock_of_patience_and_the_intake_of_jobs_and_requests() {
+        let (circuit, hour) = (HandlerCircuit::default(), Duration::from_hours(1));
+        let start = circuit.clock();
+        for reason in ["a migration", "a longer migration"] {
+            circuit.set_paused(Some(reason.into()));
+            advance(hour).await;
+        }
+        assert_eq!(circuit.job_room(), Some(0));
+        assert!(matches!(circuit.admit_request("bill"), Err(DeliveryError::Unavailable(_))));
+        circuit.set_paused(None);
+        advance(hour).await;
+        assert_eq!((circuit.clock() - start, circuit.job_room()), (hour, None));
+    }
+
+    #[test]
+    fn a_held_handler_takes_requests_and_no_jobs() {
+        let circuit = HandlerCircuit::default();
+        circuit.set_held(true);
+        assert_eq!((circuit.job_room(), circuit.admit_request("bill").is_ok()), (Some(0), true));
+        circuit.set_held(false);
+        assert_eq!(circuit.job_room(), None);
+    }
+}

@@ -12,6 +12,7 @@ use crate::{
         transport::TransportHealth,
     },
     runtime::{
+        circuit::handler_problems,
         leading::NodeLeadership,
         mediator::Mediator,
         node::NodeInner,
@@ -148,6 +149,7 @@ impl NodeInner {
         found.extend(self.projections.dependencies());
         found.extend(recent.extract_if(.., |one| matches!(one.subject, Subject::Gap { .. })));
         found.extend(self.backlogs.dependencies());
+        found.extend(handler_problems(self));
         found.extend(recent);
         found.extend(self.leading.as_ref().map(NodeLeadership::dependency));
         found.extend(self.relay.as_ref().and_then(OutboxRelay::problem));

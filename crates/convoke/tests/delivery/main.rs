@@ -6,5 +6,6 @@ mod jobs;
 mod last_node;
 mod letters;
 mod order;
+mod outages;
 mod partitions;
 mod views;

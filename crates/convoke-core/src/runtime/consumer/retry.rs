@@ -15,7 +15,7 @@ use super::{GiveUp, HandlerWork, Policy, survival::note_survived};
 use crate::{
     backend::{coordinator::leadership::Fence, format::NewerFormat},
     base::clock::millis,
-    handler::behavior::{Answer, Delivery},
+    handler::behavior::{Answer, Delivered, Delivery},
     message::{error::joined, outcome::Fault},
     runtime::{
         circuit::{HandlerCircuit, Stage, TrackedMessage, Verdict},
@@ -74,6 +74,8 @@ struct Reruns {
     outages: u32,
     /// Since when the message has been waiting for a dependency without making progress, on its circuit's clock.
     stalled_since: Option<Instant>,
+    /// True once the claim is known not to have crashed the node.
+    has_survived: bool,
 }
 
 impl Reruns {
@@ -114,7 +116,6 @@ impl RetryLoop {
         let (node, endpoint) = (&self.node, work.endpoint());
         let mut reruns = Reruns::default();
         let mut tracked = TrackedMessage::new(&work.server, &work.arrived.incoming);
-        let mut has_survived = false;
         while !node.is_stopping() && tracked.turn(Stage::Attempt).await {
             if endpoint.admit_run(node).is_err() {
                 tracked.end_attempt(false);
@@ -133,10 +134,7 @@ impl RetryLoop {
             let witness = if let RecordedIn::Claim(claim) = record { Some(claim.witness(&cx)) } else { None };
             let delivered = endpoint.run(node, Delivery { body: work.body.clone(), cx: cx.clone() }).await;
             drop(witness);
-            let is_completed = delivered.as_ref().is_ok_and(|answer| !answer.is_rejected());
-            if is_completed || cx.got_on() {
-                tracked.progressed(|step| cx.got_past(step, is_completed));
-            }
+            report_progress(&tracked, &cx, &delivered);
             let delivered = match delivered {
                 // It was cancelled, which is not an attempt.
                 Err(_) if fence.is_some_and(|fence| !node.leads_in(fence.term)) => {
@@ -177,23 +175,11 @@ impl RetryLoop {
                 ControlFlow::Continue(pause) => pause,
                 ControlFlow::Break(ended) => return ended,
             };
-            if !std::mem::replace(&mut has_survived, true) {
-                Box::pin(self.note_survived(work, record, &tracked)).await;
-            }
+            Box::pin(spare_claim(work, record, &tracked, &mut reruns)).await;
             Box::pin(node.pause(pause)).await;
         }
-        if !has_survived {
-            Box::pin(self.note_survived(work, record, &tracked)).await;
-        }
+        Box::pin(spare_claim(work, record, &tracked, &mut reruns)).await;
         RunsEnded::Stopping
-    }
-
-    /// Keeps a group's claim from counting as a crash.
-    async fn note_survived(&self, work: &HandlerWork, record: RecordedIn<'_>, tracked: &TrackedMessage<'_>) {
-        let counts_crashes = work.endpoint().info.options.group.is_some();
-        if let (RecordedIn::Claim(claim), true) = (record, counts_crashes && tracked.is_patient()) {
-            note_survived(&self.node, claim).await;
-        }
     }
 
     fn decide_rerun(
@@ -330,5 +316,29 @@ impl RetryLoop {
             RecordedIn::Nothing => {}
         }
         Arc::new(cx)
+    }
+}
+
+/// Tells the circuit if the run completed or finished a step.
+fn report_progress(tracked: &TrackedMessage<'_>, cx: &Context, delivered: &Delivered) {
+    let is_completed = delivered.as_ref().is_ok_and(|answer| !answer.is_rejected());
+    if is_completed || cx.got_on() {
+        tracked.progressed(|step| cx.got_past(step, is_completed));
+    }
+}
+
+/// Keeps a group's claim from counting as a crash.
+async fn spare_claim(
+    work: &HandlerWork,
+    record: RecordedIn<'_>,
+    tracked: &TrackedMessage<'_>,
+    reruns: &mut Reruns,
+) {
+    if let RecordedIn::Claim(claim) = record
+        && work.endpoint().info.options.group.is_some()
+        && tracked.is_patient()
+        && !std::mem::replace(&mut reruns.has_survived, true)
+    {
+        note_survived(&work.server.node, claim).await;
     }
 }

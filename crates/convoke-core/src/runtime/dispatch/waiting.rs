@@ -27,7 +27,14 @@ impl HandlerEndpoint {
         delivery: &Delivery,
     ) -> Result<Option<Permit<'_>>, DeliveryError> {
         let waiter = delivery.cx.waiter();
-        let admitted = self.admit_in_order(delivery, waiter);
+        let admitted = async {
+            let permit = self.admit_in_order(delivery, waiter).await?;
+            // The handler may have been paused meanwhile. A stored message then goes back to its circuit.
+            match (self.circuit.admit_request(&self.info.title), waiter) {
+                (Err(_), Waiter::Stream) => Err(DeliveryError::Overloaded),
+                (admitted, _) => admitted.map(|()| permit),
+            }
+        };
         match waiter.reply_by() {
             Some(by) => timeout_at(by, admitted).await.unwrap_or(Err(DeliveryError::Overloaded)),
             None => tokio::select! {

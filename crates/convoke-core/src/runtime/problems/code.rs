@@ -42,6 +42,8 @@ problem_codes! {
     ClusterUnavailable = "cluster_unavailable",
     OutboxFull = "outbox_full",
     OutboxQuarantined = "outbox_quarantined",
+    HandlerFailing = "handler_failing",
+    HandlerBacklogExpiring = "handler_backlog_expiring",
 }
 
 #[cfg(test)]
@@ -55,7 +57,8 @@ mod tests {
             views_replaying views_incomplete newer_format projection_failed projection_building \
             projection_stalled projection_stopped projection_incomplete event_gap backlog_full \
             handler_retrying handler_dead_lettered view_missing_event dead_letter_rejected \
-            cluster_degraded cluster_unavailable outbox_full outbox_quarantined";
+            cluster_degraded cluster_unavailable outbox_full outbox_quarantined \
+            handler_failing handler_backlog_expiring";
         assert_eq!(ProblemCode::ALL, released.split(' ').collect::<Vec<_>>());
     }
 
