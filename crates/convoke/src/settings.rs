@@ -6,12 +6,13 @@ use std::ffi::OsString;
 
 use convoke_axum::{Bearer, ServeConfig, bearer};
 use convoke_core::{
-    Config, Profile,
+    App, Config, Profile,
     backend::address,
     config_file::{Reader, Variables, check_namespace},
 };
 use convoke_nats::{Auth, StoresConfig};
 use serde::{Deserialize, Deserializer, de};
+use tracing::warn;
 
 pub use database::DatabaseSettings;
 
@@ -42,7 +43,7 @@ pub use database::DatabaseSettings;
 /// | `DATABASE_URL` | `database.url` | The Postgres or SQLite database of a program that asks for one |
 /// | `CONVOKE_HTTP__DRAIN_DELAY` | `http.drain_delay` | Any other key, with `__` between its parts |
 ///
-/// The file's `config` table holds a [`Config`], and replaces the one in your code as a whole. The `http`
+/// The file's `config` table holds a [`Config`], and overrides the one in your code key by key. The `http`
 /// table holds a [`ServeConfig`]. The `nats`, `stores` and `redis` tables configure NATS, the NATS stores and
 /// Redis.
 #[doc(alias = "environment variables", alias = "configuration")]
@@ -68,7 +69,8 @@ pub struct Settings {
     /// `None` disables those functions.
     #[serde(default, deserialize_with = "token")]
     pub dashboard_token: Option<Bearer>,
-    /// The configuration of the node.
+    /// The configuration of the node, or `None` if no setting mentions it. The keys that a source has set, and the fields that
+    /// you change, override the app's. If you assign a `Config` that was built in code, it replaces the app's.
     pub config: Option<Config>,
     /// The configuration of the HTTP server.
     pub http: ServeConfig,
@@ -83,6 +85,9 @@ pub struct Settings {
     /// The SQL database. Only a program that asks for a database uses it.
     #[serde(default)]
     pub database: DatabaseSettings,
+    /// True if neither a source nor a fallback has set `namespace`.
+    #[serde(skip)]
+    pub(crate) lacks_namespace: bool,
 }
 
 fn default_address() -> String {
@@ -183,6 +188,7 @@ impl Settings {
     /// # Errors
     /// The same as [`read`](Self::read).
     pub fn from_reader(reader: Reader<Self>, variables: &Variables, listen: &str) -> Result<Self, String> {
+        let lacks_namespace = !reader.contains("namespace");
         let namespace = reader.get("namespace").unwrap_or_else(|| Config::default().namespace);
         let key_prefix = reader.contains("redis").then_some(&namespace);
         let reader = reader
@@ -211,10 +217,35 @@ impl Settings {
         let default = address::listen(listen, LISTEN).unwrap_or_else(|_| default_address());
         settings.listen =
             address::listen(&written, &default).map_err(|why| format!("{source} is invalid: {why}"))?;
-        settings.stores.namespace = namespace;
+        (settings.stores.namespace, settings.lacks_namespace) = (namespace, lacks_namespace);
         settings.share_profile(reader.contains("profile"));
         settings.share_accepted();
         Ok(settings)
+    }
+
+    /// Gives an app the namespace, the node's ID and the keys of `config` that are set. Its other settings stay as they are.
+    ///
+    /// [`run`](crate::run) does this for you. Call it if you start the node yourself.
+    #[must_use]
+    pub fn apply_to(&self, mut app: App) -> App {
+        let config = app.config_mut();
+        if let Some(overrides) = &self.config {
+            config.override_with(overrides);
+        }
+        // Moving to the app's namespace would leave the stored messages of a deployed service behind.
+        let (ignored, used) = (&config.namespace, &self.namespace);
+        if self.lacks_namespace && ignored != used && *used == Config::default().namespace {
+            warn!(
+                ignored,
+                used,
+                "ignoring `config.namespace`: the settings were read without a namespace; give `namespace` a fallback when you read them"
+            );
+        }
+        config.namespace.clone_from(used);
+        match &self.node {
+            Some(node) => app.node(node),
+            None => app,
+        }
     }
 
     /// Returns the configuration for stores in a SQL database.

@@ -20,7 +20,7 @@ impl Program {
             Some(listener) => listener,
             None => bind(&settings.listen).await?,
         };
-        let app = configured(self.app, settings);
+        let app = settings.apply_to(self.app);
         if let Some(stores) = app.given_stores().cloned() {
             check_stores(stores, settings).await?;
         }
@@ -58,17 +58,6 @@ async fn bind(address: &str) -> Result<TcpListener, Error> {
     TcpListener::bind(address).await.map_err(|error| {
         Error::start(format!("cannot listen on {address} ({error}): set CONVOKE_LISTEN to another address"))
     })
-}
-
-fn configured(mut app: App, settings: &Settings) -> App {
-    if let Some(config) = &settings.config {
-        *app.config_mut() = config.clone();
-    }
-    app.config_mut().namespace.clone_from(&settings.namespace);
-    match &settings.node {
-        Some(node) => app.node(node),
-        None => app,
-    }
 }
 
 /// Applies the profile to stores that the program has created without it.

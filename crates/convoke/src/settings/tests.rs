@@ -190,3 +190,47 @@ fn no_secret_is_shown_wherever_it_is_put() {
         }
     }
 }
+
+/// An app whose code has changed three settings.
+fn app() -> App {
+    let mut config = Config::default();
+    (config.attempts_max, config.concurrency, config.limits.depth_max) = (50, 8, 16);
+    App::new("shop").config(config)
+}
+
+/// The configuration with which the app's node would run.
+fn applied(settings: &Settings, app: App) -> Config {
+    settings.apply_to(app).config_mut().clone()
+}
+
+#[test]
+fn a_key_of_a_file_or_a_variable_leaves_the_other_settings_of_the_code() {
+    let variables = [("CONVOKE_CONFIG__HANDLER_TIMEOUT", "20s"), ("CONVOKE_CONFIG__LIMITS__ITEMS_MAX", "9")];
+    let config = applied(&loaded("config.Concurrency = 256", &variables), app());
+    assert_eq!((config.handler_timeout, config.limits.items_max), (Duration::from_secs(20), 9));
+    assert_eq!(config.concurrency, 256, "the default is a value like any other");
+    assert_eq!((config.attempts_max, config.limits.depth_max, &*config.namespace), (50, 16, "program"));
+}
+
+#[test]
+fn a_key_that_is_set_to_its_old_default_overrides_the_edition() {
+    let settings = loaded("", &[("CONVOKE_CONFIG__ATTEMPTS_MAX", "5")]);
+    let read = || settings.config.clone().expect("a variable names it");
+    for config in [
+        applied(&settings, App::new("shop").edition(2027)),
+        App::new("shop").edition(2027).config(read()).config_mut().clone(),
+        App::new("shop").config(read()).edition(2027).config_mut().clone(),
+    ] {
+        assert_eq!((config.attempts_max, config.leave_timeout), (5, Duration::from_secs(25)));
+    }
+}
+
+#[test]
+fn a_program_can_change_or_replace_the_config_of_its_settings() {
+    let mut settings = loaded("config.queue_max = 7", &[]);
+    settings.config.as_mut().expect("the file names it").concurrency = 3;
+    let config = applied(&settings, app());
+    assert_eq!((config.queue_max, config.concurrency, config.attempts_max), (7, 3, 50));
+    settings.config = Some(Config::default());
+    assert_eq!(applied(&settings, app()).attempts_max, 5);
+}
