@@ -90,6 +90,12 @@ pub trait IdempotencyStore: Send + Sync + 'static {
         let _ = profile;
         Box::pin(async { Vec::new() })
     }
+    /// Returns `true` if a handler's error says that the store's database is unavailable, full or read-only. An event or a job
+    /// then keeps its attempts. If your store wraps another one, forward this method too.
+    fn is_outage(&self, error: &(dyn std::error::Error + 'static)) -> bool {
+        let _ = error;
+        false
+    }
     /// Makes the store's files complete, so that they can be copied or replaced. A node calls it last in a graceful shutdown.
     ///
     /// The store must stay usable, because other nodes and the application may share it. If your store wraps another one,

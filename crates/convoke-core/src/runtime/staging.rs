@@ -4,10 +4,14 @@ use std::{error::Error, fmt, iter::successors, sync::Weak, time::SystemTime};
 use crate::{
     backend::{
         outbox::{Writes, partition_slot_key},
-        store::StoreError,
+        store::{IdempotencyStore, StoreError},
         transport::{Outgoing, PARTITION_UNKEYED},
     },
-    message::{Invalid, error::DeliveryError, outcome::Fault},
+    message::{
+        Invalid,
+        error::{DeliveryError, joined},
+        outcome::Fault,
+    },
     workflow::OpenTransaction,
 };
 
@@ -34,16 +38,26 @@ impl StagedMessages {
         self.problem.get_or_insert_with(|| format!("cannot stage `{name}`: {invalid}"));
     }
 
-    /// Discards what a failed attempt staged. If its transaction lost the store, the failure becomes an unavailable store.
-    pub(crate) fn discard(self, failed: DeliveryError) -> DeliveryError {
-        match (self.is_outage, failed) {
-            (Some(is_outage), DeliveryError::Faulted(fault)) if !fault.is_poison() => {
+    /// Discards what a failed attempt staged. If it lost the store, the failure becomes an unavailable store. The attempt's
+    /// transaction decides that, or else `store`.
+    pub(crate) fn discard(
+        self,
+        failed: DeliveryError,
+        store: Option<&dyn IdempotencyStore>,
+    ) -> DeliveryError {
+        match failed {
+            DeliveryError::Faulted(fault) if !fault.is_poison() => {
+                let is_outage = |cause| match self.is_outage {
+                    Some(is_outage) => is_outage(cause),
+                    None => store.is_some_and(|store| store.is_outage(cause)),
+                };
                 if causes(&fault).any(is_outage) {
-                    return DeliveryError::Faulted(Fault::new(StoreError::unavailable(fault.to_string())));
+                    let outage = Fault::new(StoreError::unavailable(joined(&fault.chain())));
+                    return DeliveryError::Faulted(fault.step().into_iter().fold(outage, Fault::of_step));
                 }
                 DeliveryError::Faulted(self.mark_if_stale(fault))
             }
-            (_, failed) => failed,
+            failed => failed,
         }
     }
 

@@ -100,8 +100,13 @@ pub(crate) const NO_RESPONSE: &str = "the database is not responding";
 /// A pooler without a free server connection accepts clients, and leaves their statements waiting.
 pub(crate) const POOLER_HINT: &str =
     "if it is behind a pooler, the pool size may be too small (`default_pool_size` in PgBouncer)";
-/// What SQLite says when another process writes, and when its disk is full or fails, as primary codes.
-const PASSING_IN_SQLITE: [i32; 4] = [5, 6, 10, 13];
+/// SQLSTATEs that no handler causes by itself: the server is starting or stopping, its disk is full, or it is read-only.
+const OUTAGES: [&str; 6] = ["57P01", "57P02", "57P03", "08006", "53100", "25006"];
+/// What SQLite says when another connection writes, as primary codes.
+const LOCKED_IN_SQLITE: [i32; 2] = [5, 6];
+const READ_ONLY_IN_SQLITE: i32 = 8;
+/// What SQLite says when its file is read-only, and when its disk fails or is full.
+const OUTAGES_IN_SQLITE: [i32; 3] = [READ_ONLY_IN_SQLITE, 10, 13];
 
 pub(crate) fn cause(error: &sqlx::Error) -> ErrorCause {
     let sqlx::Error::Database(database) = error else {
@@ -117,11 +122,12 @@ pub(crate) fn cause(error: &sqlx::Error) -> ErrorCause {
         };
     };
     let code = database.code().unwrap_or_default();
-    let in_sqlite = code.parse::<i32>().is_ok_and(|code| PASSING_IN_SQLITE.contains(&(code & 0xff)));
     match &*code {
         "40001" | "40P01" => ErrorCause::SerializationFailure,
         code if ends_connection(error) || PASSING.contains(&code) => ErrorCause::Unavailable,
-        code if code.len() < 5 && in_sqlite => ErrorCause::Unavailable,
+        _ if has_sqlite_code(error, &LOCKED_IN_SQLITE) || has_sqlite_code(error, &OUTAGES_IN_SQLITE) => {
+            ErrorCause::Unavailable
+        }
         _ => ErrorCause::Refused,
     }
 }
@@ -140,12 +146,20 @@ pub(crate) fn ends_connection(error: &sqlx::Error) -> bool {
     }
 }
 
-/// Returns `true` if a handler's statement failed because the server went away. Timeouts are left out, because the handler
-/// would probably cause them again.
+/// Returns `true` if a handler's statement failed because the database is down, full or read-only. Timeouts and locks are left
+/// out, because the handler would probably cause them again.
 pub(crate) fn is_outage(error: &(dyn std::error::Error + 'static)) -> bool {
     error.downcast_ref().is_some_and(|error: &sqlx::Error| {
-        matches!(error, sqlx::Error::Io(_)) || matches!(&*code_of(error), "57P01" | "57P02" | "08006")
+        matches!(error, sqlx::Error::Io(_))
+            || OUTAGES.contains(&&*code_of(error))
+            || has_sqlite_code(error, &OUTAGES_IN_SQLITE)
     })
+}
+
+/// Returns `true` if SQLite's error has one of these primary codes. A SQLSTATE has five characters, and SQLite's codes have fewer.
+fn has_sqlite_code(error: &sqlx::Error, primary: &[i32]) -> bool {
+    let code = code_of(error);
+    code.len() < 5 && code.parse::<i32>().is_ok_and(|code| primary.contains(&(code & 0xff)))
 }
 
 /// Returns `true` if Postgres rejected a prepared statement because the columns of its result have changed.
@@ -174,6 +188,8 @@ fn permanent_fix(error: &sqlx::Error) -> Option<&'static str> {
         Some("; add it to `ignore_startup_parameters` in the pooler's configuration")
     } else if text.contains("invalid peer certificate") {
         Some("; set `sslrootcert` in the URL to the server's certificate authority, and check the host name")
+    } else if has_sqlite_code(error, &[READ_ONLY_IN_SQLITE]) {
+        Some("; make the file and its directory writable")
     } else {
         None
     }

@@ -10,7 +10,7 @@ use convoke_core::{
 };
 
 use super::Stores;
-use crate::{database::SqlDatabase, records::claims};
+use crate::{base::error::is_outage, database::SqlDatabase, records::claims};
 
 impl<D: SqlDatabase> IdempotencyStore for Stores<D> {
     fn name(&self) -> &'static str {
@@ -78,6 +78,11 @@ impl<D: SqlDatabase> IdempotencyStore for Stores<D> {
 
     fn findings(&self, profile: Profile) -> BoxFuture<'_, Vec<Finding>> {
         Box::pin(self.findings_for(profile))
+    }
+
+    /// A pool reports a server that is down as a timeout. The handler holds no `Tx`, so it has not exhausted the pool itself.
+    fn is_outage(&self, error: &(dyn std::error::Error + 'static)) -> bool {
+        is_outage(error) || matches!(error.downcast_ref(), Some(sqlx::Error::PoolTimedOut))
     }
 
     fn flush(&self) -> BoxFuture<'_, ()> {

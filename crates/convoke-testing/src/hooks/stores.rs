@@ -73,6 +73,9 @@ impl<H: Hooks> IdempotencyStore for Hooked<dyn IdempotencyStore, H> {
     fn findings(&self, profile: Profile) -> BoxFuture<'_, Vec<Finding>> {
         self.inner.findings(profile)
     }
+    fn is_outage(&self, error: &(dyn std::error::Error + 'static)) -> bool {
+        self.inner.is_outage(error)
+    }
 }
 
 #[deny(clippy::missing_trait_methods)]

@@ -135,6 +135,9 @@ impl IdempotencyStore for OutsideStores {
     fn findings(&self, profile: Profile) -> BoxFuture<'_, Vec<Finding>> {
         self.inner.idempotency.findings(profile)
     }
+    fn is_outage(&self, error: &(dyn std::error::Error + 'static)) -> bool {
+        self.inner.idempotency.is_outage(error)
+    }
 }
 
 #[deny(clippy::missing_trait_methods)]

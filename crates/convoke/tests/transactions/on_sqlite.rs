@@ -1,4 +1,5 @@
 mod file;
+mod outages;
 mod together;
 
 use std::time::Duration;

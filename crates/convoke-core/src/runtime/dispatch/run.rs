@@ -186,7 +186,9 @@ impl HandlerEndpoint {
         let cx = delivery.cx.clone();
         let delivered = self.run_admitted(node, delivery).await;
         // Its writes may hold a transaction open, which others wait for.
-        delivered.map_err(|failed| cx.take_staged().discard(failed))
+        delivered.map_err(|failed| {
+            cx.take_staged().discard(failed, cx.is_stored().then(|| &*node.stores.idempotency))
+        })
     }
 
     async fn run_admitted(&self, node: &NodeInner, delivery: Delivery) -> Delivered {

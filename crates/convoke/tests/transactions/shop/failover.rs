@@ -99,6 +99,18 @@ async fn a_connection_that_ends_during_a_statement_uses_no_attempt() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_full_disk_or_a_read_only_server_uses_no_attempt() {
+    let Some(database) = Database::start("a full disk").await else { return };
+    database.run("CREATE SEQUENCE attempts").await;
+    let shop = Shop::open(&database.server.url()).await;
+    let first = "DO $$ BEGIN CASE nextval('attempts')
+        WHEN 1 THEN RAISE disk_full; WHEN 2 THEN RAISE read_only_sql_transaction; ELSE NULL; END CASE; END $$";
+    shop.node.mediator().enqueue(Order { number: 1, first: first.to_owned(), millis: 0 }).await.unwrap();
+    database.has(1, "orders").await;
+    assert_eq!(shop.runs(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn handlers_drop_their_connections_to_a_server_that_is_no_longer_the_primary() {
     let Some(primary) = Database::start("connections to a standby").await else { return };
     let standby = standby_of(&primary).await;
