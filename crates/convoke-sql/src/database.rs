@@ -319,6 +319,6 @@ where
 
 // These use `fetching!`, so they are declared after it.
 #[cfg(feature = "postgres")]
-mod postgres;
+pub(crate) mod postgres;
 #[cfg(feature = "sqlite")]
 mod sqlite;

@@ -1,5 +1,6 @@
 //! The connections of the stores, and the queues before them.
 pub(crate) mod batch_queue;
+mod common_pool;
 pub(crate) mod connection;
 pub(crate) mod lane;
 mod probe;
@@ -55,15 +56,18 @@ impl<D: SqlDatabase> Lanes<D> {
         let writer = shares.is_none().then(|| Lane::beside(pool, 1, &server));
         let own = |connections| writer.clone().unwrap_or_else(|| Lane::beside(pool, connections, &server));
         let shares = shares.unwrap_or_default();
-        let (statements, transactions) = (own(shares.statements), own(shares.transactions));
+        // Batches keep their own connections, because handlers run on them.
+        let sizes = [shares.statements, shares.transactions, shares.outcomes, shares.renewals];
+        let [statements, transactions, outcomes, renewals] =
+            if writer.is_some() { sizes.map(own) } else { own(sizes.iter().sum()).divide(sizes) };
         Self {
             handlers: writer.clone().unwrap_or_else(|| Lane::on(pool, &server)),
             reads: if writer.is_some() { Lane::on(pool, &server) } else { statements.clone() },
             statements,
             batches: own(shares.batches),
-            outcomes: if shares.outcomes == 0 { transactions.clone() } else { own(shares.outcomes) },
+            outcomes: if shares.outcomes == 0 { transactions.clone() } else { outcomes },
             transactions,
-            renewals: own(shares.renewals),
+            renewals,
             health: own(shares.health),
             pool: pool.clone(),
             config,

@@ -3,19 +3,13 @@ use std::time::Duration;
 
 use sqlx::{Pool, pool::PoolOptions};
 
-use crate::{
-    base::error::Error,
-    database::{ConnectOptions, SqlDatabase},
-};
+use crate::{base::error::Error, database::SqlDatabase};
 
 /// The longest time that a query waits for a connection. It is shorter than a caller's attempt, so that the caller learns why.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_millis(2500);
 
-fn lazy<D: SqlDatabase>(options: ConnectOptions<D>, size: u32) -> Pool<D> {
-    PoolOptions::new()
-        .max_connections(size.max(1))
-        .acquire_timeout(ACQUIRE_TIMEOUT)
-        .connect_lazy_with(options)
+fn of_size<D: SqlDatabase>(size: u32) -> PoolOptions<D> {
+    PoolOptions::new().max_connections(size.max(1)).acquire_timeout(ACQUIRE_TIMEOUT)
 }
 
 #[cfg(feature = "postgres")]
@@ -27,7 +21,7 @@ pub(super) fn postgres(url: &str, size: u32) -> Result<Pool<sqlx::Postgres>, Err
              special characters in the password",
         )
     })?;
-    Ok(lazy(options, size))
+    Ok(of_size(size).idle_timeout(crate::database::postgres::CLOSE_IDLE_AFTER).connect_lazy_with(options))
 }
 
 #[cfg(feature = "sqlite")]
@@ -54,7 +48,7 @@ pub(super) async fn sqlite(url: &str, size: u32) -> Result<Pool<sqlx::Sqlite>, E
     // Only this connection may create the file. A later one would replace a file that was moved away, and empty its log.
     let create = async { options.clone().create_if_missing(true).connect().await?.close().await };
     create.await.map_err(|error| Error::of("failed to open the SQLite database", error))?;
-    Ok(lazy(options.create_if_missing(false).journal_mode(SqliteJournalMode::Wal), size))
+    Ok(of_size(size).connect_lazy_with(options.create_if_missing(false).journal_mode(SqliteJournalMode::Wal)))
 }
 
 /// Returns an error if opening the SQLite database at this URL would corrupt it.

@@ -1,6 +1,6 @@
 use convoke_core::Profile;
 
-/// The settings of [`Stores`](crate::Stores). The defaults suit a default Postgres server and up to three nodes.
+/// The settings of [`Stores`](crate::Stores). The defaults suit a default Postgres server, and up to five nodes under light load.
 ///
 /// ```
 /// use convoke_core::Profile;
@@ -11,7 +11,7 @@ use convoke_core::Profile;
 #[non_exhaustive]
 pub struct Config {
     /// The maximum number of Postgres connections that the stores open in addition to your pool. Values below 5 count as 5.
-    /// Default: 22.
+    /// Under light load, they open only a few of them. Default: 22.
     #[doc(alias = "pool size")]
     pub connections_max: u32,
     /// The durability that the server must provide. Default: [`Profile::Fast`].

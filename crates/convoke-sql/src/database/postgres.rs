@@ -22,6 +22,9 @@ const TRUSTED_IDLE: Duration = Duration::from_secs(1);
 /// The longest time that a connection may take to show that it works.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The time after which an unused connection is closed, in place of sqlx's ten minutes.
+pub(crate) const CLOSE_IDLE_AFTER: Duration = Duration::from_secs(30);
+
 /// Returns `true` if the connection responds and leads to a primary.
 async fn can_write(connection: &mut PgConnection) -> bool {
     let read_only = timeout(CHECK_TIMEOUT, raw_sql("SHOW transaction_read_only").fetch_one(connection)).await;
@@ -94,7 +97,10 @@ impl SqlDatabase for Postgres {
 
     /// The stores' pools copy the application's options and connection hooks.
     fn pool_options(pool: &Pool<Self>) -> PgPoolOptions {
-        let options = pool.options().clone().min_connections(0).test_before_acquire(false);
+        let mut options = pool.options().clone().min_connections(0).test_before_acquire(false);
+        if options.get_idle_timeout() == PgPoolOptions::new().get_idle_timeout() {
+            options = options.idle_timeout(CLOSE_IDLE_AFTER);
+        }
         options.before_acquire(|connection, metadata| {
             Box::pin(async move { Ok(metadata.idle_for < TRUSTED_IDLE || can_write(connection).await) })
         })

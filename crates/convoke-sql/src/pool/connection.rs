@@ -1,5 +1,6 @@
 //! A connection that a call has borrowed from a lane.
 use std::{
+    mem,
     ops::{Deref, DerefMut},
     sync::Arc,
 };
@@ -8,7 +9,7 @@ use sqlx::{SqlStr, pool::PoolConnection};
 use sqlx_core::transaction::TransactionManager;
 
 use super::{
-    lane::{Access, Lane},
+    lane::{Access, Lane, LaneTurn},
     shared_transaction::{Group, Stopwatch},
     turns::Turn,
 };
@@ -27,10 +28,10 @@ pub(crate) struct LaneConnection<D: SqlDatabase> {
     /// `None` only during the drop.
     connection: Option<PoolConnection<D>>,
     lane: Lane<D>,
-    turn: Turn,
+    turn: LaneTurn,
     in_transaction: bool,
     /// The reason why the connection must not be used again.
-    broken: Option<String>,
+    broken: Option<Box<str>>,
     /// The schema of Convoke's tables, if statements must name it because a handler may have changed `search_path`.
     pub(crate) schema: Option<Arc<str>>,
     /// True if a handler has had the transaction, and may have ended it.
@@ -43,7 +44,7 @@ pub(crate) struct LaneConnection<D: SqlDatabase> {
 }
 
 impl<D: SqlDatabase> LaneConnection<D> {
-    pub(crate) fn new(lane: Lane<D>, connection: PoolConnection<D>, turn: Turn) -> Self {
+    pub(crate) fn new(lane: Lane<D>, connection: PoolConnection<D>, turn: LaneTurn) -> Self {
         let (connection, handler_turns) = (Some(connection), [None, None, None]);
         Self {
             connection,
@@ -130,7 +131,7 @@ impl<D: SqlDatabase> LaneConnection<D> {
 
     /// Closes this connection when it is dropped, and the idle ones of its lane now.
     pub(crate) fn discard(&mut self, problem: String) {
-        self.broken = Some(problem);
+        self.broken = Some(problem.into());
         self.lane.close_idle();
     }
 }
@@ -153,7 +154,7 @@ impl<D: SqlDatabase> Drop for LaneConnection<D> {
     fn drop(&mut self) {
         let Some(mut connection) = self.connection.take() else { return };
         if let Some(group) = self.group.take().filter(|group| group.has_finished()) {
-            let mut rest = Self::new(self.lane.clone(), connection, self.turn.take());
+            let mut rest = Self::new(self.lane.clone(), connection, mem::take(&mut self.turn));
             (rest.in_transaction, rest.broken) = (true, self.broken.take());
             group.end(rest);
             return;
@@ -161,6 +162,6 @@ impl<D: SqlDatabase> Drop for LaneConnection<D> {
         if self.in_transaction {
             D::TransactionManager::start_rollback(&mut connection);
         }
-        tokio::spawn(self.lane.clone().release(connection, self.turn.take(), self.broken.take()));
+        tokio::spawn(self.lane.clone().release(connection, mem::take(&mut self.turn), self.broken.take()));
     }
 }

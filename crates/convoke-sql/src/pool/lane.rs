@@ -13,6 +13,7 @@ use sqlx::{Pool, pool::PoolConnection};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{
+    common_pool::CommonPool,
     connection::LaneConnection,
     shared_writes::SharedWrites,
     turns::{Turn, Turns},
@@ -68,11 +69,18 @@ impl Access {
     }
 }
 
+/// The turn in a lane, and the one in its common pool.
+pub(crate) type LaneTurn = [Turn; 2];
+
 /// A pool and its queue. Cloning is cheap.
 pub(crate) struct Lane<D: SqlDatabase>(Arc<LaneInner<D>>);
 
 struct LaneInner<D: SqlDatabase> {
     pool: Pool<D>,
+    /// `Some` if other lanes use the same pool.
+    common: Option<Arc<CommonPool<D>>>,
+    /// The most connections that the lane uses at a time.
+    size: u32,
     /// `None` if the lane uses the application's pool itself.
     source: Option<OptionsSource<D>>,
     server: Arc<OnceLock<Server>>,
@@ -93,7 +101,7 @@ struct Trouble {
 impl<D: SqlDatabase> Lane<D> {
     /// Creates a lane on the application's pool.
     pub(crate) fn on(pool: &Pool<D>, server: &Arc<OnceLock<Server>>) -> Self {
-        Self::new(pool.clone(), None, server)
+        Self::new(pool.clone(), None, pool.options().get_max_connections(), None, server)
     }
 
     /// Creates a lane with its own connections to the database of `source`.
@@ -104,14 +112,31 @@ impl<D: SqlDatabase> Lane<D> {
             .acquire_timeout(CONNECT_TIMEOUT)
             .acquire_slow_threshold(CONNECT_TIMEOUT)
             .connect_lazy_with(D::connect_options(&options));
-        Self::new(pool, Some((source.clone(), Mutex::new(options))), server)
+        Self::new(pool, None, connections, Some((source.clone(), Mutex::new(options))), server)
     }
 
-    fn new(pool: Pool<D>, source: Option<OptionsSource<D>>, server: &Arc<OnceLock<Server>>) -> Self {
-        let turns = Turns::new(pool.options().get_max_connections());
+    /// Divides a lane into lanes of these sizes, which have its pool in common.
+    pub(crate) fn divide<const N: usize>(self, sizes: [u32; N]) -> [Self; N] {
+        let LaneInner { pool, source, server, .. } = &*self.0;
+        let common = CommonPool::new(pool.clone());
+        sizes.map(|size| {
+            let source =
+                source.as_ref().map(|(pool, known)| (pool.clone(), Mutex::new(Arc::clone(&known.lock()))));
+            Self::new(pool.clone(), Some(Arc::clone(&common)), size, source, server)
+        })
+    }
+
+    fn new(
+        pool: Pool<D>,
+        common: Option<Arc<CommonPool<D>>>,
+        size: u32,
+        source: Option<OptionsSource<D>>,
+        server: &Arc<OnceLock<Server>>,
+    ) -> Self {
+        let turns = Turns::new(size);
         let trouble = Mutex::new(Trouble { backoff: RECONNECT_BACKOFF, latest: None });
         let (server, shared_writes) = (Arc::clone(server), SharedWrites::default());
-        Self(Arc::new(LaneInner { pool, source, server, turns, trouble, shared_writes }))
+        Self(Arc::new(LaneInner { pool, common, size, source, server, turns, trouble, shared_writes }))
     }
 
     pub(crate) fn shared_writes(&self) -> &SharedWrites {
@@ -119,7 +144,7 @@ impl<D: SqlDatabase> Lane<D> {
     }
 
     pub(crate) fn size(&self) -> u32 {
-        self.0.pool.options().get_max_connections()
+        self.0.size
     }
 
     /// Returns `true` if statements that wait for this lane share a transaction. They then need no batch queue.
@@ -166,7 +191,10 @@ impl<D: SqlDatabase> Lane<D> {
 
     /// Waits for a connection. Every error counts as an unavailable database, because credentials and limits can change.
     pub(crate) async fn acquire(&self, by: Instant) -> Result<LaneConnection<D>, sqlx::Error> {
-        let turn = self.wait(by, self.0.turns.take()).await?;
+        let mut turn = [self.wait(by, self.0.turns.take()).await?, None];
+        if let Some(common) = &self.0.common {
+            turn[1] = self.wait(by, common.turn()).await?;
+        }
         let (connected, connection) = tokio::sync::oneshot::channel();
         let lane = self.clone();
         tokio::spawn(async move {
@@ -210,11 +238,16 @@ impl<D: SqlDatabase> Lane<D> {
     }
 
     /// Takes a connection back, once its last statement has ended. A broken or silent one is closed.
-    pub(crate) async fn release(self, mut connection: PoolConnection<D>, turn: Turn, broken: Option<String>) {
+    pub(crate) async fn release(
+        self,
+        mut connection: PoolConnection<D>,
+        turn: LaneTurn,
+        broken: Option<Box<str>>,
+    ) {
         let problem = match broken {
             Some(problem) => {
                 drop(connection.detach());
-                problem
+                problem.into()
             }
             // On drop, the pool would wait for a silent connection for as long as the kernel keeps it open.
             None => match timeout(D::ANSWER_TIMEOUT * 3 / 2, connection.return_to_pool()).await {
@@ -227,7 +260,7 @@ impl<D: SqlDatabase> Lane<D> {
 
     /// Closes the idle connections, which lead to the same server as one that broke.
     pub(crate) fn close_idle(&self) {
-        for _ in 0..self.size() {
+        for _ in 0..self.0.pool.options().get_max_connections() {
             let Some(connection) = self.0.pool.try_acquire() else { return };
             drop(connection.detach());
         }
@@ -239,7 +272,7 @@ impl<D: SqlDatabase> Lane<D> {
         close_connections(&self.0.pool).await;
     }
 
-    async fn back_off(&self, problem: String, _turn: Turn) {
+    async fn back_off(&self, problem: String, _turn: LaneTurn) {
         self.note_problem(problem);
         let pause = self.0.trouble.lock().backoff.next_pause();
         sleep(pause).await;

@@ -22,6 +22,10 @@ impl Turns {
     pub(crate) async fn take(&self) -> Turn {
         Arc::clone(&self.0).acquire_owned().await.ok() // it is never closed
     }
+
+    pub(crate) fn try_take(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.0).try_acquire_owned().ok()
+    }
 }
 
 /// One queue for each name, such as a handler or a command type.

@@ -7,7 +7,7 @@ use convoke_sql::{
     Stores,
     sqlx::{PgPool, Postgres, query_scalar, raw_sql},
 };
-use convoke_testing::{eventually, servers::PostgresServer};
+use convoke_testing::{eventually, eventually_within, servers::PostgresServer};
 use futures_util::future::{join, join_all};
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
@@ -40,6 +40,28 @@ async fn held(stores: &Stores<Postgres>, key: &str) -> (ClaimKey, ClaimHolder) {
     let claimed = stores.claim(&key, Claim { owner, message_id: owner, fingerprint: 1, lease: LONG }).await;
     let Ok(Claimed::Owned { fence, .. }) = claimed else { panic!("the key is free: {claimed:?}") };
     (key, ClaimHolder { owner, fence })
+}
+
+#[tokio::test]
+async fn the_stores_keep_five_connections_once_a_slow_phase_is_over() {
+    let Some(server) = PostgresServer::start_or_skip("extra connections").await else { return };
+    let admin = migrated(&server).await;
+    let pool = PgPool::connect_lazy(&format!("{}?application_name=node", server.url())).expect("a URL");
+    let stores = stores(&pool).await;
+    pool.close().await; // only the stores' own connections are counted
+    let open = async || -> i64 {
+        let count = query_scalar("SELECT count(*) FROM pg_stat_activity WHERE application_name = 'node'");
+        count.fetch_one(&admin).await.expect("a count")
+    };
+    let mut lock = admin.begin().await.expect("a transaction");
+    raw_sql("LOCK TABLE convoke_claims").execute(&mut *lock).await.expect("the lock");
+    let unlock = async {
+        eventually("the stores open more connections", async || open().await >= 7).await;
+        lock.rollback().await.expect("the lock ends");
+    };
+    join(claim_all(&stores, LONG), unlock).await;
+    // This is before an idle connection's timeout.
+    eventually_within(Duration::from_secs(25), "the extra ones are closed", async || open().await <= 5).await;
 }
 
 #[tokio::test]
