@@ -6,7 +6,7 @@ mod tests;
 
 use std::{fmt, fs, io::ErrorKind, path::Path};
 
-use convoke_core::description::Contracts;
+use convoke_core::description::{Contracts, Description};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -29,7 +29,9 @@ pub struct ContractChanges {
 /// # Errors
 /// Returns an error if there is no description, or if the file cannot be read or written.
 pub async fn check(flags: &ContractsFlags) -> Result<ContractChanges, CommandFailure> {
-    let contracts = describe::read(&flags.source, None).await?.contracts;
+    let Description { contracts, handlers, keeps, .. } = describe::read(&flags.source, None).await?;
+    let read_back: Vec<_> =
+        handlers.iter().map(|handler| &*handler.name).chain(keeps.iter().map(|name| &**name)).collect();
     let now = without_descriptions(&contracts);
     let path = &flags.contracts;
     if flags.write {
@@ -41,7 +43,7 @@ pub async fn check(flags: &ContractsFlags) -> Result<ContractChanges, CommandFai
     let kept = read(path)?;
     let new = contracts.messages.keys().filter(|name| !kept.messages.contains_key(*name));
     Ok(ContractChanges {
-        breaking: compatibility::breaking(&kept, &contracts),
+        breaking: compatibility::breaking(&kept, &contracts, &read_back),
         outdated: without_descriptions(&kept) != now,
         new: new.cloned().collect(),
     })
@@ -87,7 +89,7 @@ impl fmt::Display for ContractChanges {
                 Some("no breaking changes found; save the new contracts with --write".to_owned())
             }
             (false, _) => Some(
-                "give each changed message a new name, such as one that ends in .v2, or accept the changes with --write"
+                "give each new field a default, give each changed message a new name, such as one that ends in .v2, or accept the changes with --write"
                     .to_owned(),
             ),
             (true, false) => None,

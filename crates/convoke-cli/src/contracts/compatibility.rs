@@ -19,8 +19,10 @@ const LIMITS: [(&str, bool); 6] = [
     ("maxItems", true),
 ];
 
-/// The changes from `kept` to `now` that break others, each as a sentence.
-pub(super) fn breaking(kept: &Contracts, now: &Contracts) -> Vec<String> {
+/// The changes from `kept` to `now` that break others or the service itself, each as a sentence.
+///
+/// `read_back` names the messages that the service handles or keeps.
+pub(super) fn breaking(kept: &Contracts, now: &Contracts, read_back: &[&str]) -> Vec<String> {
     let mut found = Vec::new();
     for (name, old) in &kept.messages {
         let Some(new) = now.messages.get(name) else {
@@ -41,6 +43,17 @@ pub(super) fn breaking(kept: &Contracts, now: &Contracts) -> Vec<String> {
         }
         for part in parts(name, old, new) {
             part.compare(kept, now, &mut found);
+            // Jobs and idempotent commands store their outcomes. The new release reads those and its events, as it reads requests.
+            if !part.sent && old.kind != MessageKind::Query && read_back.contains(&&**name) {
+                let mut stored = Vec::new();
+                Part { sent: true, ..part }.compare(kept, now, &mut stored);
+                stored.retain(|change| !found.contains(change));
+                found.extend(
+                    stored
+                        .iter()
+                        .map(|change| format!("{change}, but the service must read the stored ones")),
+                );
+            }
         }
     }
     found

@@ -17,7 +17,7 @@ fn contracts(payload: &Value) -> Contracts {
 /// The changes that break those who send the payload, and those who read it.
 #[track_caller]
 fn check(old: &Value, new: &Value, expected: &[&str]) {
-    assert_eq!(breaking(&contracts(old), &contracts(new)), expected);
+    assert_eq!(breaking(&contracts(old), &contracts(new), &[]), expected);
 }
 
 fn object(fields: &Value, required: &[&str]) -> Value {
@@ -100,13 +100,16 @@ fn a_message_may_not_go_nor_change_its_kind_or_format() {
     let mut new = old.clone();
     let (mut once, again) = (old.clone(), old.clone());
     once.messages.get_mut("place").expect("it is there").idempotent = true;
-    assert_eq!(breaking(&once, &again), ["`place` is no longer idempotent: each retry would run it again"]);
-    assert_eq!(breaking(&again, &once), [""; 0]);
+    assert_eq!(
+        breaking(&once, &again, &[]),
+        ["`place` is no longer idempotent: each retry would run it again"]
+    );
+    assert_eq!(breaking(&again, &once, &[]), [""; 0]);
     new.messages.remove("place");
     new.messages.get_mut("placed").expect("it is there").content_type =
         Some("application/msgpack".to_owned());
     let expected = ["`place` was removed", "`placed` was application/json and is application/msgpack"];
-    assert_eq!(breaking(&old, &new), expected);
+    assert_eq!(breaking(&old, &new, &[]), expected);
 }
 
 #[test]
@@ -147,4 +150,27 @@ fn numbers_and_texts_that_were_taken_are_taken_on() {
     let text = |most: u32| of(json!({ "type": "string", "maxLength": most }));
     check(&text(200), &text(100), &["`n` of `place` now has the maxLength 100"]);
     check(&text(100), &text(200), &[]);
+}
+
+#[test]
+fn a_change_that_stored_events_or_outcomes_do_not_fit_is_breaking() {
+    let contracts = |schema: Value| -> Contracts {
+        let messages = json!({
+            "get": { "kind": "query", "reply": schema },
+            "place": { "kind": "command", "reply": schema },
+            "placed": { "kind": "event", "payload": schema },
+        });
+        serde_json::from_value(json!({ "messages": messages })).expect("contracts")
+    };
+    let of = |kind: &str, required: &[&str]| contracts(object(&json!({ "n": { "type": kind } }), required));
+    let changes = |old: &Contracts, new: &Contracts| breaking(old, new, &["get", "place", "placed"]);
+    let empty = contracts(object(&json!({}), &[]));
+    assert_eq!(changes(&empty, &of("number", &[])), [""; 0]);
+    let required = [
+        "the reply to `place` now requires `n`, but the service must read the stored ones",
+        "`placed` now requires `n`, but the service must read the stored ones",
+    ];
+    assert_eq!(changes(&empty, &of("number", &["n"])), required);
+    assert_eq!(changes(&of("number", &[]), &of("integer", &[])).len(), 2, "a narrower type");
+    assert_eq!(changes(&of("number", &[]), &of("string", &[])).len(), 3, "each change is listed once");
 }

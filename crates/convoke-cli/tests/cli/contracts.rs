@@ -72,3 +72,23 @@ fn descriptions_and_contracts_are_read_as_windows_saves_them() {
         convoke(&["describe", &described]).ended(0).said(&["orders"]);
     }
 }
+
+#[test]
+fn a_new_required_field_fails_the_check_if_the_service_handles_or_keeps_the_event() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("contracts.json").display().to_string();
+    let check = ["contracts", "check", "--contracts", &file];
+    with_input(&[&check[..], &["--write"]].concat(), &service(&["orderId"])).ended(0);
+    let after = service(&["orderId", "note"]);
+    with_input(&check, &after).ended(0);
+
+    let handler = json!({
+        "kind": "event", "name": "orders.placed.v1", "handler": "list", "runs": convoke::description::Runs::View,
+        "idempotent": false, "message": "OrderPlaced", "at": "main.rs:1",
+    });
+    for (key, entry) in [("handlers", handler), ("keeps", json!("orders.placed.v1"))] {
+        let mut reading: Value = serde_json::from_str(&after).expect("JSON");
+        reading[key] = json!([entry]);
+        with_input(&check, &reading.to_string()).ended(1).said(&["now requires `note`", "stored"]);
+    }
+}
