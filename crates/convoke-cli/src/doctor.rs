@@ -21,6 +21,8 @@ pub use crate::old_names::doctor::*;
 const WIDTH: usize = 80;
 /// The finding that NATS has no room for the buckets of its stores.
 const NATS_BUCKETS: &str = "nats.buckets";
+/// The finding that nobody has confirmed that NATS syncs each write.
+const NATS_SYNC: &str = "nats.sync_interval";
 /// The finding that Postgres is a standby, or is read-only for another reason.
 const POSTGRES_READ_ONLY: &str = "postgres.read_only";
 
@@ -59,8 +61,10 @@ pub async fn examine(settings: &Settings, database: &DatabaseFlag) -> Result<Doc
         }
     };
     let nats = settings::nats(settings);
-    let (nats, redis, sql) = tokio::join!(convoke_nats::check(&nats, &settings.stores), redis, sql);
-    let mut findings = found("nats", nats.map_err(CommandFailure::from))?;
+    let (checked, redis, sql) = tokio::join!(convoke_nats::check(&nats, &settings.stores), redis, sql);
+    let mut findings = found("nats", checked.map_err(CommandFailure::from))?;
+    findings.iter_mut().for_each(warn_of_power_failure);
+    Finding::accept(&mut findings, &nats.accept);
     if settings.redis.is_some() || url.is_some() {
         // Nodes with another store create no buckets, but other services in the namespace may.
         let buckets = findings.iter_mut().filter(|finding| finding.name == Some(NATS_BUCKETS));
@@ -87,6 +91,16 @@ pub async fn examine(settings: &Settings, database: &DatabaseFlag) -> Result<Doc
         warnings,
         findings,
     })
+}
+
+/// The profile `fast` allows NATS to sync late, so a node does not log it at every start. It can lose messages nevertheless.
+fn warn_of_power_failure(finding: &mut Finding) {
+    if finding.name == Some(NATS_SYNC) && finding.severity == Severity::Fine && !finding.accepted {
+        let found = "a power failure can lose the last 2 min of acknowledged messages";
+        *finding = Finding::warning("nats", found).named(NATS_SYNC).remedy(
+            "set `jetstream { sync_interval: always }` on the server, and confirm it with `nats.fsync_confirmed = true`",
+        );
+    }
 }
 
 /// Warns about accepted names that match nothing, which are misspelled or no longer needed.

@@ -70,9 +70,10 @@ pub struct Config {
     pub upgraded: bool,
     /// The heartbeat interval and election timeouts.
     pub timing: Timing,
-    /// The directory for the log and snapshots. Without one, the state is only in memory, which suits tests
-    /// and disposable data. Default: none.
+    /// The directory for the log and snapshots. Without one, the state is only in memory, and the node warns at
+    /// startup unless you call [`in_memory`](Self::in_memory). Default: none.
     pub path: Option<PathBuf>,
+    is_disposable: bool,
     /// The data directories of the stopped survivors of a cluster that permanently lost its majority. This
     /// node bootstraps a new cluster from the most complete one, and rejects members of the old cluster.
     /// Writes that only other members had are lost. It is ignored once [`path`](Self::path) holds state.
@@ -127,6 +128,7 @@ impl Config {
             upgraded: false,
             timing: Timing::DEFAULT,
             path: None,
+            is_disposable: false,
             recover_from: Vec::new(),
             recover_in_place: false,
             durability: Durability::Sync,
@@ -268,11 +270,17 @@ impl Config {
         self
     }
 
-    /// Keeps all state in memory. After a restart, the node can rejoin only as a new member.
+    /// Keeps all state in memory, without a warning. After a restart, the node can rejoin only as a new member.
     #[must_use]
     pub fn in_memory(mut self) -> Self {
-        self.path = None;
+        (self.path, self.is_disposable) = (None, true);
         self
+    }
+
+    /// Returns `true` if the state is in memory, and nothing shows that this is intended. Only a disposable node, such as one in
+    /// a test, listens on a random port.
+    pub(crate) fn lacks_path(&self) -> bool {
+        self.path.is_none() && !self.is_disposable && !self.listen.ends_with(":0")
     }
 
     /// Adds a survivor's data directory to [`recover_from`](Self::recover_from).

@@ -2,6 +2,7 @@
 pub mod config_file;
 pub(crate) mod edition;
 pub(crate) mod finding;
+mod overrides;
 pub(crate) mod profile;
 
 use std::time::Duration;
@@ -19,17 +20,15 @@ use crate::message::codec::Limits;
 /// let app = App::new("orders").config(config);
 /// ```
 #[derive(Debug, Clone, serde::Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(from = "overrides::ConfigTable")]
 #[non_exhaustive]
 pub struct Config {
     /// The environment or tenant, used as the first token of every subject. It may contain letters, digits,
     /// `-` and `_`. Default: `convoke`.
     pub namespace: String,
     /// The timeout of calls that do not set one with `.timeout(..)`. Default: 10 s.
-    #[serde(with = "crate::base::duration")]
     pub request_timeout: Duration,
     /// The maximum duration of one handler attempt. The caller's deadline can shorten it. Default: 30 s.
-    #[serde(with = "crate::base::duration")]
     pub handler_timeout: Duration,
     /// The maximum number of concurrent executions of each handler. At least 1. Default: 256.
     pub concurrency: usize,
@@ -47,51 +46,42 @@ pub struct Config {
     /// How long a claim stays valid without renewal. It is renewed after a third of this time. If a node
     /// dies, another node takes over its work after this time and the broker's `ack_wait` (in
     /// `nats::Config`). Default: 4 s.
-    #[serde(with = "crate::base::duration")]
     pub lease: Duration,
     /// How long the outcomes of idempotent commands are kept. Default: 24 h.
-    #[serde(with = "crate::base::duration")]
     pub retention: Duration,
     /// The number of failed attempts after which an event or enqueued command is dead-lettered. At least 1.
     /// Default: 5.
     pub attempts_max: u32,
     /// The delay after the first failed attempt. It doubles after each attempt, and jitter shortens it by up
     /// to half. Default: 200 ms.
-    #[serde(with = "crate::base::duration")]
     pub backoff: Duration,
     /// The maximum delay between attempts. Default: 30 s.
-    #[serde(with = "crate::base::duration")]
     pub backoff_max: Duration,
     /// How long an event or enqueued command may go without progress while it waits for an unavailable
     /// dependency or postpones itself with `Failure::later`. After that it is dead-lettered. Default: 24 h.
-    #[serde(with = "crate::base::duration")]
     pub patience: Duration,
     /// How long `send` waits for one attempt of an idempotent command before it retries with the same key. If
     /// the retry budget is empty, it keeps waiting instead. Default: 3 s.
-    #[serde(with = "crate::base::duration")]
     pub attempt_timeout: Duration,
     /// How long a request for the leader waits if there is no leader, for example during an election. The
     /// request's deadline can shorten it. Default: 2 s.
-    #[serde(with = "crate::base::duration")]
     pub leader_wait: Duration,
     /// The timeout of a request that is forwarded to the leader. The request's deadline can shorten it.
     /// Default: 30 s.
-    #[serde(with = "crate::base::duration")]
     pub forward_timeout: Duration,
     /// How long a graceful shutdown waits for in-flight work. Default: 10 s.
-    #[serde(with = "crate::base::duration")]
     pub leave_timeout: Duration,
     /// The maximum number of messages in the service's outbox while the broker is unavailable. At this limit,
     /// handlers that stage messages accept no new work. At least 1. Default: 100,000.
     pub outbox_max: usize,
     /// How often a node checks the outbox for messages left by other nodes. At least 10 ms. Default: 2 s.
-    #[serde(with = "crate::base::duration")]
     pub outbox_sweep: Duration,
     /// The limits on decoded payloads.
     pub limits: Limits,
     /// The edition whose defaults have been applied.
-    #[serde(skip)]
     pub(crate) edition: Edition,
+    /// The keys that a file or a variable has set. `None` for a configuration that was built in code.
+    pub(crate) keys_set: Option<Vec<&'static str>>,
 }
 
 impl Default for Config {
@@ -118,6 +108,7 @@ impl Default for Config {
             outbox_sweep: Duration::from_secs(2),
             limits: Limits::default(),
             edition: Edition::Original,
+            keys_set: None,
         }
     }
 }

@@ -281,7 +281,7 @@ async fn a_node_that_is_gone_is_listed_and_pruned_and_its_letters_are_replayed_o
     assert_eq!(world.lying().await, (1, 2));
 
     let run = |arguments: &[&str]| convoke(&[arguments, &["--nats", &world.nats.url()]].concat());
-    run(&["doctor"]).ended(0).said(&[
+    run(&["doctor", "--fsync-confirmed"]).ended(0).said(&[
         "n1 of orders is not running",
         "CONVOKE_EVENTS.orders__n1=",
         "1 warning",
@@ -291,7 +291,7 @@ async fn a_node_that_is_gone_is_listed_and_pruned_and_its_letters_are_replayed_o
     run(&["prune", "--dry-run"]).ended(0).said(&["n1 of orders: consumers 2, replays 2", "1 node would be"]);
     run(&["prune", "--yes", "--service", "billing"]).ended(0).said(&["0 nodes removed"]);
     run(&["prune", "--yes"]).ended(0).said(&["1 node removed", "new dead letters: 1"]);
-    run(&["doctor"]).ended(0).said(&["0 warnings"]);
+    run(&["doctor", "--fsync-confirmed"]).ended(0).said(&["0 warnings"]);
     assert_eq!(world.lying().await, (2, 0));
 
     world.convoke(&["replay", "--node", "n1", "--on", "n3"]).ended(1).said(&["not a running node"]);

@@ -13,6 +13,8 @@ use crate::{
     support::{convoke, with_input},
 };
 
+const POWER_FAILURE: &str = "nats: a power failure can lose the last 2 min of acknowledged messages";
+
 /// The findings of this severity, as `about: found`.
 fn of_severity(report: &Value, severity: &str) -> Vec<String> {
     let findings = report["findings"].as_array().expect("a list");
@@ -28,7 +30,7 @@ async fn good_servers_are_fine() {
         return;
     };
     let servers = ["--nats", &nats.url(), "--redis", &redis.url()];
-    let ran = convoke(&[&["doctor"], &servers[..]].concat()).ended(0);
+    let ran = convoke(&[&["doctor", "--fsync-confirmed"], &servers[..]].concat()).ended(0);
     let ran = ran.said(&[
         "profile fast",
         "JetStream is on",
@@ -61,7 +63,7 @@ async fn what_a_node_would_refuse_ends_with_one() {
 
     let report = convoke(&["doctor", "--config", path, "--output", "json"]).ended(0).json();
     let warnings = ["redis: maxmemory-policy is allkeys-lru", "redis: appendonly is no"];
-    let tolerated = ["stream EU_EVENTS: max_age is 604800s"];
+    let tolerated = [POWER_FAILURE, "stream EU_EVENTS: max_age is 604800s"];
     assert_eq!(of_severity(&report, "warning"), [&tolerated[..], &warnings].concat());
 
     let report =
@@ -173,7 +175,7 @@ async fn a_nats_without_jetstream_ends_with_one() {
         return;
     };
     let ran = convoke(&["doctor", "--nats", &nats.url()]).ended(1);
-    ran.said(&["error    JetStream is off", "to do: start the server with `-js`", "1 error, 0 warnings"]);
+    ran.said(&["error    JetStream is off", "to do: start the server with `-js`", "1 error, 1 warning"]);
 }
 
 #[tokio::test]
@@ -209,4 +211,21 @@ async fn a_user_of_redis_who_may_not_do_what_nodes_do_is_an_error() {
     let Some(redis) = redis.start_or_skip("doctor, rights").await else { return };
     let asked = ["doctor", "--nats", &nats.url(), "--redis", &redis.url_as("small", "pw")];
     convoke(&asked).ended(1).said(&["error    this user may not", "`+xadd`", "1 error"]);
+}
+
+#[tokio::test]
+async fn a_default_nats_gets_one_warning_about_power_failures_until_it_is_accepted() {
+    let Some(nats) = NatsServer::start_or_skip("doctor, power failure").await else { return };
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let path = file.path().to_str().expect("a plain path");
+    for (settings, expected) in [
+        ("", &[POWER_FAILURE][..]),
+        ("accept = [\"nats.sync_interval\"]", &[]),
+        ("nats.accept = [\"nats.sync_interval\"]", &[]),
+    ] {
+        std::fs::write(path, settings).expect("it is written");
+        let report =
+            convoke(&["doctor", "--output", "json", "--config", path, "--nats", &nats.url()]).ended(0).json();
+        assert_eq!(of_severity(&report, "warning"), expected, "{settings}");
+    }
 }

@@ -26,7 +26,7 @@ async fn an_accepted_finding_fails_neither_the_doctor_nor_a_node() {
     let (_file, path) =
         file_with(&format!("accept = [\"nats.buckets\", \"nats.typo\"]\nnats.urls = [\"{url}\"]"));
     let ran = convoke(&["doctor", "--config", &path]).ended(0);
-    ran.said(&["accepted: nats.buckets", "no finding is named nats.typo", "0 errors, 2 warnings"]);
+    ran.said(&["accepted: nats.buckets", "no finding is named nats.typo", "0 errors, 3 warnings"]);
 
     let variable = |name: &str| (name == "CONVOKE_CONFIG").then(|| path.clone().into());
     let settings = convoke::Settings::load(variable, &[("namespace", "eu")]).expect("valid settings");
@@ -55,6 +55,6 @@ async fn the_reserved_storage_is_shown_and_buckets_need_no_room_with_another_sto
     let Some(nats) = small_server().await else { return };
     let Some(redis) = RedisServer::builder().append_only().start_or_skip("buckets").await else { return };
     convoke(&["doctor", "--nats", &nats.url(), "--redis", &redis.url()]).ended(0).said(&["reserve 4.6 GiB"]);
-    let (_file, path) = file_with("nats.storage_max = \"3GiB\"");
+    let (_file, path) = file_with("nats.storage_max = \"3GiB\"\nnats.fsync_confirmed = true");
     convoke(&["doctor", "--nats", &nats.url(), "--config", &path]).ended(0).said(&["0 errors, 0 warnings"]);
 }

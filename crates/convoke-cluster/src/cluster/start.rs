@@ -107,6 +107,12 @@ impl ClusterInner {
             let clamped = config.timing.lease();
             tracing::warn!(?lease, ?clamped, "shortened the lease to fit the election timeout");
         }
+        if config.lacks_path() {
+            tracing::warn!(
+                "the Raft state is only in memory, and is lost if a majority restarts; set `cluster.persistent_state_path` or call \
+                 `persistent(..)`, or call `in_memory()` if the state is disposable"
+            );
+        }
         let tls = config.tls.as_ref().map(MemberTls::open).transpose()?;
         // Members that meet at HTTP servers have no port of their own.
         let socket = if config.upgraded { None } else { Some(listen(&config.listen).await?) };

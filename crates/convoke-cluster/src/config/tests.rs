@@ -277,3 +277,12 @@ fn an_empty_path_and_an_endless_time_in_a_file_are_errors() {
         check_wrong(read("cluster.yaml", &BY_ENDPOINTS.replace(from, to)), &[expected]);
     }
 }
+
+#[test]
+fn a_directory_is_missed_unless_the_state_is_disposable() {
+    let config = || Config::new("127.0.0.1:6001");
+    assert!(config().lacks_path());
+    for config in [config().persistent("state"), config().in_memory(), Config::new("127.0.0.1:0")] {
+        assert!(!config.lacks_path(), "{config:?}");
+    }
+}

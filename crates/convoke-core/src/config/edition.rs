@@ -28,17 +28,18 @@ impl Edition {
         self >= Self::Of2027
     }
 
-    /// Gives the edition's defaults to the settings that still have their original default.
+    /// Gives the edition's defaults to the settings that still have their original default, and that no source has set.
     pub(crate) fn apply_to(self, config: &mut Config) {
         if config.edition == self {
             return;
         }
         config.edition = self;
         let original = Config::default();
-        if self.is_2027() && config.attempts_max == original.attempts_max {
+        if self.is_2027() && config.attempts_max == original.attempts_max && !config.is_set("attempts_max") {
             config.attempts_max = ATTEMPTS_2027;
         }
-        if self.is_2027() && config.leave_timeout == original.leave_timeout {
+        if self.is_2027() && config.leave_timeout == original.leave_timeout && !config.is_set("leave_timeout")
+        {
             config.leave_timeout = LEAVE_TIMEOUT_2027;
         }
     }

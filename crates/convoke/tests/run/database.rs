@@ -198,6 +198,13 @@ async fn a_program_starts_its_member_of_a_cluster() {
 }
 
 #[test]
+fn a_member_without_a_directory_warns_once_that_its_state_is_in_memory() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let program = Running::wait_for(spawn(&folder, &[("KIND", "cluster")]));
+    assert_eq!(program.said.matches("the Raft state is only in memory").count(), 1, "{}", program.said);
+}
+
+#[test]
 fn a_database_that_cannot_work_is_named_without_its_password() {
     let folder = tempfile::tempdir().expect("a folder");
     for (kind, url, expected) in [
