@@ -62,6 +62,7 @@ impl<'a> TrackedMessage<'a> {
         let config = &self.server.node.config;
         config.edition.is_2027()
             && config.attempts_max == ATTEMPTS_2027
+            && !config.is_set("attempts_max")
             && self.server.endpoint.info.options.attempts.is_none()
     }
 
