@@ -20,7 +20,7 @@ x-orders: &orders
     OTEL_EXPORTER_OTLP_ENDPOINT: ${OTEL_EXPORTER_OTLP_ENDPOINT:-}
     OTEL_METRICS_EXPORTER: none # Jaeger takes traces alone, and Prometheus asks for metrics itself
   restart: unless-stopped
-  stop_grace_period: 15s
+  stop_grace_period: 30s
 
 services:
   node1:

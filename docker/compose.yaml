@@ -22,7 +22,7 @@ x-orders: &orders
     redis:
       condition: service_healthy
   restart: unless-stopped
-  stop_grace_period: 15s
+  stop_grace_period: 30s
 
 services:
   nats:

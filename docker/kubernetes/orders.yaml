@@ -34,8 +34,8 @@ spec:
       labels: { app: orders }
       annotations: { prometheus.io/scrape: "true", prometheus.io/port: "5000" }
     spec:
-      # A node needs up to 12 s: the drain delay below, 4 s for requests in flight and 3 s for handlers.
-      terminationGracePeriodSeconds: 20
+      # With the defaults of edition 2027, a node needs up to 27 s, including the drain delay below.
+      terminationGracePeriodSeconds: 30
       automountServiceAccountToken: false
       # Else the Service sets ORDERS_PORT, which is a setting of the program.
       enableServiceLinks: false

@@ -16,6 +16,8 @@ const NAME_BYTES_MAX: usize = 64;
 impl App {
     /// Keeps every event of this type in the database, so that a projection can be rebuilt after the stream has dropped it.
     ///
+    /// Edition 2027 does this for the events of every projection. There, you need it only for events that no projection handles yet.
+    ///
     /// The history starts with the events that the stream still holds, and never expires. It needs stores on Postgres or SQLite.
     #[doc(alias = "history", alias = "event store")]
     #[must_use]
@@ -24,6 +26,45 @@ impl App {
             self.kept.push(KeptType::of::<E>());
         }
         self
+    }
+
+    /// Declares that this projection never needs a rebuild, so that edition 2027 does not [keep](Self::keeps) its events.
+    ///
+    /// [`build`](Self::build) fails if the app has no projection with this name.
+    #[must_use]
+    pub fn never_rebuilds(mut self, projection: impl Into<String>) -> Self {
+        self.never_rebuilt.push(projection.into());
+        self
+    }
+
+    /// Declares that the app's views are right without the events that the stream has dropped, as a feed of recent activity is.
+    ///
+    /// Otherwise health reports such events as missing. In edition 2027, the node then also stays unready, and runs no command or
+    /// query.
+    #[must_use]
+    pub fn views_may_forget(mut self) -> Self {
+        self.views_may_forget = true;
+        self
+    }
+}
+
+/// In edition 2027, keeps the events of each projection that may need a rebuild.
+pub(super) fn keep_projected(App { registry, never_rebuilt, kept, edition, stores, problems, .. }: &mut App) {
+    let projected = || registry.handlers.iter().filter_map(|one| one.info.read.projection.zip(one.event));
+    for name in never_rebuilt.iter().filter(|name| projected().all(|(known, _)| known != *name)) {
+        problems
+            .push(format!("`never_rebuilds` names `{name}`, but no handler has `projection = \"{name}\"`"));
+    }
+    // Other stores fail the build because of the projection itself.
+    if !edition.is_2027() || !stores.as_ref().is_some_and(support_projections) {
+        return;
+    }
+    for (projection, event) in projected() {
+        if never_rebuilt.iter().all(|name| name != projection)
+            && kept.iter().all(|one| one.name != event.name)
+        {
+            kept.push(event);
+        }
     }
 }
 
@@ -40,7 +81,7 @@ pub(super) fn problems(infos: &[&HandlerInfo], kept: &[KeptType], stores: &Store
         projected.chain(kept.iter().map(|kept| format!("keeping `{}`", kept.name))).collect();
     needy.sort();
     needy.dedup();
-    if !needy.is_empty() && stores.outbox.as_ref().and_then(|outbox| outbox.projections()).is_none() {
+    if !needy.is_empty() && !support_projections(stores) {
         let name = stores.idempotency.name();
         problems.extend(needy.iter().map(|what| {
             format!(
@@ -50,6 +91,10 @@ pub(super) fn problems(infos: &[&HandlerInfo], kept: &[KeptType], stores: &Store
         }));
     }
     problems
+}
+
+fn support_projections(stores: &Stores) -> bool {
+    stores.outbox.as_ref().and_then(|outbox| outbox.projections()).is_some()
 }
 
 fn of_projection(HandlerInfo { read, kind, options, limits, .. }: &HandlerInfo) -> Option<String> {

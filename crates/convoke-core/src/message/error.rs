@@ -42,8 +42,7 @@ pub enum SendError<E> {
     /// The node is overloaded. The handler did not run.
     #[error("overloaded")]
     Overloaded,
-    /// The node's views or the query's projection are still being built, or were not fresh in time. The handler did
-    /// not run.
+    /// No node was ready, or the read model is being built, lacks events or was not fresh in time. The handler did not run.
     #[error("not ready: the node's read model is behind")]
     NotReady,
     /// Only the leader handles this message, and this node is not the leader. The handler did not run.
@@ -156,7 +155,7 @@ pub enum DeliveryError {
     /// This node is overloaded.
     #[error("overloaded")]
     Overloaded,
-    /// This node's views or the query's projection are still being built, or were not fresh in time.
+    /// This node is not ready, or the read model is being built, lacks events or was not fresh in time.
     #[error("not ready: the node's read model is behind")]
     NotReady,
     /// This node is not the leader.

@@ -175,7 +175,7 @@ impl HandlerEndpoint {
         config: &Config,
         writes: bool,
     ) -> Self {
-        let RegisteredHandler { info, read, run, direct, handler } = registered;
+        let RegisteredHandler { info, read, run, direct, handler, .. } = registered;
         let may_take_transaction = AtomicBool::new(writes && info.kind == MessageKind::Query);
         let writes = writes && info.kind == MessageKind::Command;
         let concurrency = info.options.concurrency.unwrap_or(config.concurrency).max(1);
@@ -208,7 +208,7 @@ impl HandlerEndpoint {
         }
     }
 
-    /// Refuses what this node cannot do now: a query while its read model is being built, and new work when the outbox is full and
+    /// Refuses what this node cannot do now: a message while its read model is being built, and new work when the outbox is full and
     /// this handler is one that fills it.
     pub(crate) fn admit_run(&self, node: &NodeInner) -> Result<(), DeliveryError> {
         self.circuit.admit_request(&self.info.title)?;
@@ -219,6 +219,11 @@ impl HandlerEndpoint {
             Some(relay) if self.stages.load(Ordering::Relaxed) => relay.admit(),
             _ => Ok(()),
         }
+    }
+
+    /// Like `admit_run`, for a request. A job that has been delivered still runs, because each redelivery counts against it.
+    pub(crate) fn admit_request(&self, node: &NodeInner) -> Result<(), DeliveryError> {
+        if node.yielded.contains(self) { Err(DeliveryError::NotReady) } else { self.admit_run(node) }
     }
 
     /// The deadline of a run for this caller.
@@ -234,10 +239,19 @@ impl HandlerEndpoint {
         failed
     }
 
-    /// Returns `true` if it answers queries, and would do so from a part of the views or of its projection now.
-    pub(crate) fn awaits_read_model(&self, node: &NodeInner) -> bool {
-        (node.is_replaying() && self.info.kind == MessageKind::Query)
-            || self.info.read.reads.is_some_and(|name| node.projections.is_being_built(name))
+    /// Returns `true` if it handles commands or queries, and would see only a part of the views or of its projection now.
+    fn awaits_read_model(&self, node: &NodeInner) -> bool {
+        let HandlerInfo { kind, read, .. } = &self.info;
+        ((node.is_replaying() || node.view_gaps.hold_requests()) && *kind != MessageKind::Event)
+            || match read.reads {
+                Some(name) => node.projections.holds_queries(name),
+                None => read.is_fresh && node.view_gaps.hold_fresh_queries(),
+            }
+    }
+
+    /// Returns `true` if its commands or queries must go to another node, or wait.
+    pub(crate) fn is_unready(&self, node: &NodeInner) -> bool {
+        self.awaits_read_model(node) || node.yielded.contains(self)
     }
 
     /// Returns `true` if a run may have to be repeated.

@@ -1,5 +1,6 @@
 //! Fresh queries: the wait until a read model has every event that was committed before the query arrived.
 mod barrier;
+mod view_gaps;
 mod views;
 
 use std::time::Duration;
@@ -13,6 +14,7 @@ use crate::{
     runtime::{dispatch::HandlerEndpoint, node::NodeInner},
 };
 pub(crate) use barrier::{Barrier, Horizon};
+pub(crate) use view_gaps::ViewGaps;
 pub(crate) use views::FreshViews;
 
 /// How long before its deadline a query stops waiting, so that the caller gets `NotReady` and not a timeout. It is at most

@@ -56,7 +56,11 @@ pub struct ClusterHealth {
 impl Health {
     /// Returns `true` if all required dependencies are healthy and the node is not stopping.
     pub fn is_ready(&self) -> bool {
-        !self.stopping && self.dependencies.iter().all(|d| !d.needed || d.problem.is_none())
+        !self.stopping && !self.lacks_dependency()
+    }
+
+    pub(crate) fn lacks_dependency(&self) -> bool {
+        self.dependencies.iter().any(is_lacking)
     }
 
     /// Returns the permanent problem, if there is one.
@@ -124,7 +128,7 @@ impl NodeInner {
         found.extend(self.pinged_dependencies(&store, within).await);
         found.iter_mut().for_each(|one| self.last_fine.excuse(one));
         let is_server = |one: &&Dependency| one.subject == broker || one.subject == store;
-        let is_explained = found.iter().filter(is_server).any(|one| one.needed && one.problem.is_some());
+        let is_explained = found.iter().filter(is_server).any(is_lacking);
 
         // The pairing reports a change before it counts as paired, so read it before the table.
         let pairing = self.pairing.as_ref().and_then(|one| one.dependency(self.needs_stores, is_explained));
@@ -139,11 +143,7 @@ impl NodeInner {
             let text = "the views are being replayed";
             found.push(Subject::Views.problem(ProblemCode::ViewsReplaying, text).needed_if(true));
         }
-        if let Some(oldest) = self.views_begin.get() {
-            let text =
-                format!("events published before {oldest} are missing: the stream keeps no older events");
-            found.push(Subject::Views.problem(ProblemCode::ViewsIncomplete, text));
-        }
+        found.extend(self.view_gaps.dependencies());
         let newer = |text| Subject::Upgrade.problem(ProblemCode::NewerFormat, text);
         found.extend(self.newer_records.problems().into_iter().map(newer));
         found.extend(self.projections.dependencies());
@@ -153,14 +153,26 @@ impl NodeInner {
         found.extend(recent);
         found.extend(self.leading.as_ref().map(NodeLeadership::dependency));
         found.extend(self.relay.as_ref().and_then(OutboxRelay::problem));
-        Health {
+        let health = Health {
             cluster: self.leading.as_ref().map(NodeLeadership::health),
             outbox: self.relay.as_ref().map(OutboxRelay::lag),
             node: self.identity.node.clone(),
             service: self.identity.service.clone(),
             stopping: *self.announced.borrow(),
             dependencies: each_once(found),
+        };
+        // A node that reports itself ready takes requests from that moment.
+        if !health.lacks_dependency() {
+            self.yielded.clear();
         }
+        health
+    }
+
+    /// Checks the parts of the health that mean something before the node has consumers and a cluster.
+    pub(crate) async fn starts_unready(&self) -> bool {
+        let store = Subject::Store(self.stores.idempotency.name());
+        let pinged = self.pinged_dependencies(&store, PING_TIMEOUT).await;
+        pinged.into_iter().chain(self.projections.dependencies()).any(|one| is_lacking(&one))
     }
 
     fn broker_dependency(&self, broker: Subject) -> Dependency {
@@ -190,6 +202,10 @@ impl NodeInner {
         let checks = checks.into_iter().map(|check| check.needed_if(true));
         [store.needed_if(self.needs_stores)].into_iter().chain(checks).collect()
     }
+}
+
+fn is_lacking(dependency: &Dependency) -> bool {
+    dependency.needed && dependency.problem.is_some()
 }
 
 async fn pinged<E: Into<BoxError>>(

@@ -1,7 +1,7 @@
 //! The handle that owns a node's tasks, waits for readiness and shuts the node down.
 use std::{
     fmt,
-    sync::{Arc, atomic::Ordering},
+    sync::{Arc, OnceLock, atomic::Ordering},
     time::Duration,
 };
 
@@ -39,11 +39,15 @@ pub struct Node {
     /// The tasks that send the ticks of scheduled handlers.
     pub(crate) schedules: JoinSet<()>,
     projections: JoinSet<()>,
+    /// The task that decides whether the node leaves its requests to other nodes.
+    readiness: JoinSet<()>,
+    /// When the first [`StopNotice`] was given.
+    noticed: Arc<OnceLock<Instant>>,
     stopped: bool,
 }
 
 impl Node {
-    pub(crate) fn new(inner: Arc<NodeInner>, pairing: JoinSet<()>) -> Self {
+    pub(crate) fn new(inner: Arc<NodeInner>, pairing: JoinSet<()>, readiness: JoinSet<()>) -> Self {
         let relaying = RelayTask::start(&inner);
         let projections = Projections::start(&inner);
         Self {
@@ -53,6 +57,8 @@ impl Node {
             singletons: JoinSet::new(),
             schedules: JoinSet::new(),
             projections,
+            readiness,
+            noticed: Arc::default(),
             stopped: false,
         }
     }
@@ -105,7 +111,7 @@ impl Node {
 
     /// Returns a handle that marks the node as not ready before it stops. See [`StopNotice`].
     pub fn stop_notice(&self) -> StopNotice {
-        StopNotice(self.inner.clone())
+        StopNotice { node: self.inner.clone(), given: self.noticed.clone() }
     }
 
     /// Runs until `shutdown` completes, and then shuts down gracefully.
@@ -170,13 +176,22 @@ impl Node {
         Box::pin(self.leave(ends_program))
     }
 
+    /// In edition 2027, the time since the notice counts, so that draining HTTP requests does not lengthen the shutdown.
+    fn time_to_leave(&self) -> Duration {
+        let config = &self.inner.config;
+        let noticed = self.noticed.get().filter(|_| config.edition.is_2027());
+        let left = config.leave_timeout.saturating_sub(noticed.map_or(Duration::ZERO, Instant::elapsed));
+        left.max(config.leave_timeout.min(LEAVE_TIME_MIN))
+    }
+
     async fn leave(mut self, ends_program: bool) -> LeaveReport {
         let inner = self.inner.clone();
-        let deadline = Instant::now() + inner.config.leave_timeout;
+        let (began, allowed) = (Instant::now(), self.time_to_leave());
+        let deadline = began + allowed;
         let ending_bus = inner.transport.in_process().filter(|bus| ends_program && bus.is_last_node());
         if let Some(bus) = ending_bus {
             self.stop_notice().give();
-            bus.finish_backlog(&inner.identity.service, deadline - inner.config.leave_timeout / 2).await;
+            bus.finish_backlog(&inner.identity.service, began + allowed / 2).await;
         }
         self.inner.stop();
         if let Some(leading) = &self.inner.leading {
@@ -199,8 +214,9 @@ impl Node {
                 leading.leave(closed).await;
             }
         };
-        // Both would open the store again after the flush.
+        // Each would open the store again after the flush.
         self.relaying = None;
+        self.readiness.shutdown().await;
         self.pairing.shutdown().await;
         let flushed = timeout_at(closed.max(deadline), inner.stores.idempotency.flush());
         if futures_util::future::join3(inner.transport.close(closed), left, flushed).await.2.is_err() {
@@ -226,12 +242,18 @@ impl Node {
 /// Use it between the shutdown signal and [`Node::stop`], for example while an HTTP server finishes its
 /// requests.
 #[derive(Clone)]
-pub struct StopNotice(Arc<NodeInner>);
+pub struct StopNotice {
+    node: Arc<NodeInner>,
+    given: Arc<OnceLock<Instant>>,
+}
 
 impl StopNotice {
-    /// Makes the node's health report that it is stopping. Nothing else changes.
+    /// Makes the node's health report that it is stopping.
+    ///
+    /// In edition 2027, `leave_timeout` counts from the first notice. The shutdown itself always gets its last 10 s.
     pub fn give(&self) {
-        self.0.announced.send_replace(true);
+        self.given.get_or_init(Instant::now);
+        self.node.announced.send_replace(true);
     }
 }
 
@@ -245,6 +267,8 @@ impl fmt::Debug for StopNotice {
 const READY_PAUSE: Duration = Duration::from_millis(20);
 /// The interval at which the node checks for a permanent failure.
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
+/// The part of `leave_timeout` that remains however long ago the notice was given.
+const LEAVE_TIME_MIN: Duration = Duration::from_secs(10);
 /// The longest time that flushing and closing may take.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 

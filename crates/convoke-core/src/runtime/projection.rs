@@ -78,6 +78,10 @@ pub(crate) struct Projection {
     /// When this node last saw the record change.
     changed: Mutex<Instant>,
     has_caught_up: AtomicBool,
+    /// True if its queries wait until an operator accepts that it is incomplete.
+    is_strict: bool,
+    /// True while queries may read it.
+    is_readable: AtomicBool,
     /// Asks a node that is not the writer to read the record now.
     wanted: Notify,
     barrier: Barrier,
@@ -160,6 +164,8 @@ impl Projection {
             );
         }
         self.has_caught_up.store(record.has_caught_up, Ordering::Release);
+        let is_held = self.is_strict && record.incomplete.is_some();
+        self.is_readable.store(record.has_caught_up && !is_held, Ordering::Release);
         if self.known.borrow().updated != record.updated {
             *self.changed.lock() = Instant::now();
         }
@@ -216,7 +222,7 @@ impl Projection {
         // Unlike the status, the record omits an incomplete history, which harms no query until a projection is built from it.
         found.extend(self.known.borrow().incomplete.as_ref().map(|reason| {
             let text = format!("{reason}; if its tables are right, run `convoke projection accept`");
-            problem(ProblemCode::ProjectionIncomplete, text)
+            problem(ProblemCode::ProjectionIncomplete, text).needed_if(self.is_strict && self.is_read)
         }));
         found
     }

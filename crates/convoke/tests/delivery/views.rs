@@ -1,6 +1,6 @@
-//! Queries while a node replays its views: nobody is answered from a part of them.
+//! Commands and queries while a node replays its views: none sees only a part of them.
 use std::sync::{
-    Arc,
+    Arc, Mutex,
     atomic::{AtomicUsize, Ordering},
 };
 use std::time::Duration;
@@ -31,18 +31,33 @@ struct Sell;
 #[query(name = "views.count-sold.v1", reply = (String, usize))]
 struct CountSold;
 
+/// Notes what the view of its node has counted.
+#[derive(Debug, Clone, Serialize, Deserialize, Command)]
+#[command(name = "views.audit.v1")]
+struct Audit;
+
 /// What a node keeps in memory.
 #[derive(Clone)]
 struct Shop {
     counted: Arc<AtomicUsize>,
     heard: Arc<AtomicUsize>,
+    audits: Arc<Mutex<Vec<usize>>>,
     /// Events that the view may still handle.
     gate: Arc<Semaphore>,
 }
 
 impl Shop {
     fn new(events: usize) -> Self {
-        Self { counted: Arc::default(), heard: Arc::default(), gate: Arc::new(Semaphore::new(events)) }
+        Self {
+            counted: Arc::default(),
+            heard: Arc::default(),
+            audits: Arc::default(),
+            gate: Arc::new(Semaphore::new(events)),
+        }
+    }
+
+    fn audits(&self) -> Vec<usize> {
+        self.audits.lock().expect("no handler panics").clone()
     }
 
     fn open(&self) {
@@ -78,11 +93,18 @@ async fn count_sold(_: CountSold, cx: &Context, State(shop): State<Shop>) -> Out
     Ok((cx.node().to_owned(), shop.counted.load(Ordering::SeqCst)))
 }
 
+#[handler]
+async fn audit(_: Audit, State(shop): State<Shop>) -> Outcome<Audit> {
+    shop.audits.lock().expect("no handler panics").push(shop.counted.load(Ordering::SeqCst));
+    Ok(())
+}
+
 async fn start(app: App, shop: &Shop) -> Node {
     app.state(shop.clone())
         .function(count)
         .function(hear)
         .function(sell)
+        .function(audit)
         .function(count_sold)
         .start()
         .await
@@ -113,9 +135,9 @@ async fn check_two_nodes(app: impl AsyncFn() -> App) {
             assert_eq!(answer, ("first".to_owned(), SOLD));
         }
     }
-    let mut sold = SOLD + 1;
-    while second.mediator().send(Sell).await.expect("commands go on") != "second" {
-        sold += 1;
+    let sold = 2 * SOLD;
+    for _ in SOLD..sold {
+        assert_eq!(second.mediator().send(Sell).await.expect("the first node takes it"), "first");
     }
     eventually("events go on", || async { shop.heard.load(Ordering::SeqCst) == sold - SOLD }).await;
     shop.open();
@@ -151,6 +173,28 @@ async fn while_a_node_replays_its_views_another_one_answers_over_nats() {
         App::new("views").transport(transport).stores(stores)
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lone_node_runs_sent_and_enqueued_commands_only_after_its_replay() {
+    let bus = InProcess::new();
+    start_first(App::new("views").transport(bus.another_node())).await.stop().await;
+    let shop = Shop::new(PART);
+    let node = start(App::new("views").node("second").transport(bus.another_node()), &shop).await;
+    let mediator = node.mediator();
+    mediator.enqueue(Audit).await.expect("it is stored");
+    let refused = mediator.send(Audit).await.expect_err("the replay is held up");
+    assert!(matches!(refused, SendError::NotReady), "{refused:?}");
+    shop.open();
+    mediator.send(Audit).await.expect("it is retried");
+    eventually("the job runs", || async { shop.audits().len() == 2 }).await;
+    assert_eq!(shop.audits(), [SOLD; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_right_after_the_start_needs_no_retry() {
+    let node = start(App::new("views"), &Shop::new(0)).await;
+    node.mediator().send(Audit).timeout(Duration::from_millis(1)).await.expect("the views are ready");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,11 +1,13 @@
 //! A projection that may lack events says so on every node, until an operator accepts that.
-use convoke::{App, Node};
+use std::time::Duration;
+
+use convoke::{App, Node, SendError};
 use convoke_testing::eventually_within;
 use tokio::time::Instant;
 
 use crate::{
     lab::{Lab, PATIENCE, fold, publish, reports, status},
-    service::{Added, Fold, base, v1, v2},
+    service::{Added, Fold, GetFold, base, v1, v2},
 };
 
 const LACKS: &str = "it may lack events";
@@ -76,6 +78,38 @@ async fn an_operator_accepts_an_incomplete_projection_or_history() {
     let rebuilt = lab.start(v1("n3")).await;
     assert_eq!(fold(&rebuilt).await, Fold::of(3..5));
     is_healthy(&rebuilt).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_the_edition_an_incomplete_projection_answers_no_query_until_it_is_accepted() {
+    let Some(lab) = Lab::postgres("held until accepted").await else { return };
+    let keeper = keeper(&lab, true).await;
+    let node = lab.start_unready(v2("n1").edition(2027)).await;
+    node.mediator().projections_settled(Instant::now() + PATIENCE).await.unwrap();
+    let health = node.health().await;
+    assert!(!health.is_ready() && health.to_string().contains("convoke projection accept"), "{health}");
+    let held = node.mediator().query(GetFold).timeout(Duration::from_millis(200)).await;
+    assert!(matches!(held, Err(SendError::NotReady | SendError::TimedOut)), "{held:?}");
+    keeper.mediator().projections().unwrap().accept("sums.v2").await.unwrap();
+    node.ready(PATIENCE).await.unwrap();
+    assert_eq!(fold(&node).await, Fold::of(3..5));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_edition_keeps_the_events_of_a_projection_for_its_rebuild() {
+    let Some(lab) = Lab::postgres("kept by the edition").await else { return };
+    let _old = with_two_events(&lab, v1("n1").edition(2027)).await;
+    lab.stream().await.purge().await.unwrap();
+    assert_eq!(fold(&lab.start(v2("n2").edition(2027)).await).await, Fold::of(1..3));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_events_of_a_projection_that_never_rebuilds_are_not_kept() {
+    let Some(lab) = Lab::postgres("not kept").await else { return };
+    let _node = with_two_events(&lab, v1("n1").edition(2027).never_rebuilds("sums.v1")).await;
+    assert_eq!(lab.tables.count("SELECT count(*) FROM convoke_history").await, 0);
+    let misspelt = lab.wire(v1("n2").never_rebuilds("sums"), |stores| stores).await.build().unwrap_err();
+    assert!(misspelt.to_string().contains("`never_rebuilds` names `sums`"), "{misspelt}");
 }
 
 /// Starts a node, and waits until its projections have 1 and 2.

@@ -57,7 +57,7 @@ pub enum StreamNotice {
     /// The stream was restored or recreated, and now has this epoch. Earlier sequence numbers still mean the same events. From
     /// this one on they mean other events.
     Replaced(Position),
-    /// The transport dead-lettered this event without delivering it.
+    /// The transport could not read this event, and did not deliver it. Unless the consumer is a view, it is dead-lettered.
     Skipped(Position),
     /// Events up to this one may have been handled before the store lost their records. What their handlers staged may be in
     /// the stream already.

@@ -79,7 +79,7 @@ impl EndpointServer {
             let asked = LeaderRequest { body, incoming, deadline, forwarded: false };
             return Box::pin(self.serve_led(asked)).await;
         }
-        endpoint.admit_run(node).map_err(|refused| endpoint.count_not_admitted(refused))?;
+        endpoint.admit_request(node).map_err(|refused| endpoint.count_not_admitted(refused))?;
         if endpoint.info.idempotent {
             // a box of its own: it is large, and most requests are not idempotent
             return Box::pin(self.serve_once(body, &incoming, deadline, None)).await;

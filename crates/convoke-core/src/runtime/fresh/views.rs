@@ -64,6 +64,9 @@ impl FreshViews {
                 && progress.in_flight.first().is_none_or(|oldest| *oldest > needed)
         };
         self.progress.subscribe().wait_for(is_fresh).await?;
+        if node.view_gaps.hold_fresh_queries() {
+            return Err("a view is missing an event".into());
+        }
         Ok(())
     }
 }

@@ -142,7 +142,7 @@ impl<'a, M: Message> Call<'a, M> {
         let server = own.or_else(|| node.transport.in_process()?.pick(M::NAME))?;
         let direct = server.endpoint.direct::<M>()?;
         // the long way answers why not
-        server.endpoint.admit_run(&server.node).ok()?;
+        server.endpoint.admit_request(&server.node).ok()?;
         let (limit, outer) = (self.timeout, self.mediator.outer_deadline());
         if limit.is_zero() || outer.is_some_and(|outer| outer <= Instant::now()) {
             return None;

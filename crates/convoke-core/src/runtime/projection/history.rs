@@ -15,7 +15,7 @@ use crate::{
         transport::{Incoming, Outgoing, PARTITION_UNKEYED, Position, TransportError, TransportErrorKind},
     },
     message::{
-        Event, Message, MessageKind,
+        Message, MessageKind,
         codec::{Codec, Limits},
         payload::Payload,
     },
@@ -28,13 +28,14 @@ use crate::{
 type ReadKey = fn(&Payload, &Limits) -> Option<String>;
 
 /// An event type that the app keeps.
+#[derive(Clone, Copy)]
 pub(crate) struct KeptType {
     pub(crate) name: &'static str,
     key: ReadKey,
 }
 
 impl KeptType {
-    pub(crate) fn of<E: Event>() -> Self {
+    pub(crate) fn of<E: Message>() -> Self {
         let key: ReadKey = |payload, limits| match payload {
             Payload::Bytes { codec, bytes } => {
                 Message::key(&codec.decode::<E>(bytes, limits).ok()?).map(|key| key.into_owned())

@@ -1,7 +1,7 @@
 //! All projections of a node.
 use std::{
     collections::BTreeMap,
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, atomic::Ordering},
     time::Duration,
 };
 
@@ -74,6 +74,8 @@ impl Projections {
                 known: watch::Sender::default(),
                 changed: Mutex::new(Instant::now()),
                 has_caught_up: false.into(),
+                is_strict: node.config.edition.is_2027(),
+                is_readable: false.into(),
                 wanted: Notify::new(),
                 outage: Mutex::default(),
                 failure: OnceLock::new(),
@@ -92,6 +94,11 @@ impl Projections {
 
     pub(crate) fn is_being_built(&self, name: &str) -> bool {
         self.get(name).is_some_and(|projection| !projection.has_caught_up())
+    }
+
+    /// Returns `true` while the projection is being built, or lacks events and must be accepted first.
+    pub(crate) fn holds_queries(&self, name: &str) -> bool {
+        self.get(name).is_some_and(|projection| !projection.is_readable.load(Ordering::Acquire))
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Projection> {

@@ -1,0 +1,114 @@
+//! A node that is not ready leaves commands and queries to the nodes that are.
+use std::{
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use convoke::{App, Command, Context, Node, Outcome, Query, State, handler, in_process::InProcess};
+use convoke_testing::{eventually, eventually_within};
+use serde::{Deserialize, Serialize};
+
+const PATIENCE: Duration = Duration::from_secs(30);
+const ROUNDS: usize = 8;
+
+/// Replies with the node that ran it.
+#[derive(Debug, Clone, Serialize, Deserialize, Command)]
+#[command(name = "unready.print.v1", reply = String)]
+struct Print;
+
+#[derive(Debug, Clone, Serialize, Deserialize, Query)]
+#[query(name = "unready.who.v1", reply = String)]
+struct Who;
+
+/// A command that only the new version handles.
+#[derive(Debug, Clone, Serialize, Deserialize, Command)]
+#[command(name = "unready.staple.v1")]
+struct Staple;
+
+/// The node of each run of `print`.
+type Printed = Arc<Mutex<Vec<String>>>;
+
+#[handler]
+async fn print(_: Print, cx: &Context, State(printed): State<Printed>) -> Outcome<Print> {
+    printed.lock().expect("no handler panics").push(cx.node().to_owned());
+    Ok(cx.node().to_owned())
+}
+
+#[handler]
+async fn who(_: Who, cx: &Context) -> Outcome<Who> {
+    Ok(cx.node().to_owned())
+}
+
+#[handler]
+async fn staple(_: Staple) -> Outcome<Staple> {
+    Ok(())
+}
+
+/// Starts a node whose health check passes while `has_paper` is true.
+async fn start(app: App, printed: &Printed, has_paper: &Arc<AtomicBool>) -> Node {
+    let has_paper = has_paper.clone();
+    let check = move || std::future::ready(has_paper.load(Ordering::SeqCst).then_some(()).ok_or("no paper"));
+    let app = app.state(printed.clone()).function(print).function(who).health_check("printer", check);
+    app.start().await.expect("it starts")
+}
+
+async fn check_broken_release(app: impl AsyncFn() -> App) {
+    let printed = Printed::default();
+    let old = start(app().await.node("old"), &printed, &Arc::new(true.into())).await;
+    old.ready(PATIENCE).await.expect("it has paper");
+    let new = start(app().await.node("new").function(staple), &printed, &Arc::default()).await;
+    let mediator = new.mediator();
+    for _ in 0..ROUNDS {
+        assert_eq!(mediator.send(Print).await.expect("it is retried"), "old");
+        assert_eq!(mediator.query(Who).await.expect("it is retried"), "old");
+        mediator.enqueue(Print).await.expect("it is stored");
+    }
+    let runs = || printed.lock().expect("no handler panics").clone();
+    eventually("the jobs run", || async { runs().len() == 2 * ROUNDS }).await;
+    assert_eq!(runs(), ["old"; 2 * ROUNDS]);
+    mediator.send(Staple).await.expect("no other node has this handler");
+
+    old.stop().await;
+    mediator.enqueue(Print).await.expect("it is stored");
+    assert_eq!(mediator.send(Print).timeout(PATIENCE).await.expect("the last node serves"), "new");
+    eventually_within(PATIENCE, "it runs jobs too", async || runs().len() == 2 * ROUNDS + 2).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_never_gets_ready_takes_only_what_no_ready_node_can() {
+    let bus = InProcess::new();
+    check_broken_release(async || App::new("unready").transport(bus.another_node())).await;
+}
+
+#[cfg(feature = "nats")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_never_gets_ready_takes_only_what_no_ready_node_can_over_nats() {
+    use convoke::nats::Transport;
+    use convoke_testing::servers::NatsServer;
+
+    let Some(server) = NatsServer::start_or_skip("a node that never gets ready").await else { return };
+    check_broken_release(async || {
+        let transport = Transport::connect(server.url()).await.expect("the server is there");
+        let stores = transport.stores();
+        App::new("unready").transport(transport).stores(stores)
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_running_node_yields_while_it_is_unready_even_if_nothing_probes_it() {
+    let (bus, printed, has_paper) = (InProcess::new(), Printed::default(), Arc::new(AtomicBool::new(true)));
+    let app = |node| App::new("unready").node(node).transport(bus.another_node());
+    let _other = start(app("other"), &printed, &Arc::new(true.into())).await;
+    let node = start(app("this"), &printed, &has_paper).await;
+    let ask = async || node.mediator().query(Who).await.expect("one of them replies");
+    assert_eq!(ask().await, "this");
+    has_paper.store(false, Ordering::SeqCst);
+    eventually_within(PATIENCE, "it yields", async || ask().await == "other").await;
+    has_paper.store(true, Ordering::SeqCst);
+    node.ready(PATIENCE).await.expect("it has paper again");
+    assert_eq!(ask().await, "this");
+}
