@@ -28,6 +28,19 @@ const RETRY_AFTER_SECONDS: u64 = 1;
 /// The shortest interval at which the log is told of the node's health: a load balancer asks several times a second.
 const LINE_EVERY: Duration = Duration::from_secs(10);
 
+/// Problems that a node has for a moment while it or another node starts or stops.
+const PASSING_CODES: &[&str] = &[
+    "broker_unavailable",
+    "broker_warning",
+    "pairing_unconfirmed",
+    "views_replaying",
+    "projection_building",
+    "cluster_degraded",
+    "cluster_unavailable",
+];
+/// How long such problems must last before they are logged.
+const PASSES_WITHIN: Duration = Duration::from_secs(10);
+
 /// The answer of `/health`.
 #[derive(Serialize)]
 struct HealthReport<'a> {
@@ -120,21 +133,35 @@ struct DependencyReport<'a> {
 /// The problems that the log was told last. Strangers ask for health too, so the answers say what is away, and the log
 /// says why.
 #[derive(Default)]
-struct LoggedProblems(Mutex<(String, Option<Instant>)>);
+struct LoggedProblems {
+    /// The last text, and when a text was last logged.
+    told: Mutex<(String, Option<Instant>)>,
+    /// Since when every check has found a problem.
+    unwell_since: Mutex<Option<Instant>>,
+}
 
 impl LoggedProblems {
     fn hears(&self, health: &Health) {
-        let problem =
-            health.dependencies.iter().any(|dependency| dependency.problem.is_some() && !dependency.past);
-        let text = if problem && !health.stopping { health.to_string() } else { String::new() };
+        let current = health.dependencies.iter().filter(|dependency| !dependency.past);
+        let codes: Vec<_> = current.flat_map(|dependency| dependency.codes.iter().copied()).collect();
+        let text =
+            if self.are_serious(&codes) && !health.stopping { health.to_string() } else { String::new() };
         if self.is_due(&text) {
             warn!(health = %redacted(&text), "a dependency of this node is unhealthy");
         }
     }
 
+    /// Returns `false` if there is no problem, or if an ordinary start may explain all of them.
+    fn are_serious(&self, codes: &[&str]) -> bool {
+        let mut since = self.unwell_since.lock();
+        *since = (!codes.is_empty()).then(|| since.unwrap_or_else(Instant::now));
+        since.is_some_and(|since| since.elapsed() >= PASSES_WITHIN)
+            || codes.iter().any(|code| !PASSING_CODES.contains(code))
+    }
+
     /// Returns `true` if this is something else than before. An empty text says that all is well, which needs no line.
     fn is_due(&self, text: &str) -> bool {
-        let mut told = self.0.lock();
+        let mut told = self.told.lock();
         let (last, at) = &mut *told;
         if *last == text || !text.is_empty() && at.is_some_and(|at| at.elapsed() < LINE_EVERY) {
             return false;
@@ -244,6 +271,20 @@ mod tests {
         lag.set_aside = 3;
         let report = serde_json::to_value(OutboxReport::of(lag)).expect("it is plain data");
         assert_eq!([&report["setAside"], &report["parked"]], [3, 3]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_problems_of_a_start_are_logged_only_if_they_last() {
+        let (told, starting) = (LoggedProblems::default(), ["broker_unavailable", "projection_building"]);
+        assert!(!told.are_serious(&starting));
+        assert!(
+            told.are_serious(&["broker_unavailable", "check_failed"]),
+            "no start explains a failed check"
+        );
+        tokio::time::advance(PASSES_WITHIN).await;
+        assert!(told.are_serious(&starting));
+        assert!(!told.are_serious(&[]));
+        assert!(!told.are_serious(&["cluster_unavailable"]), "a later handover gets the full time");
     }
 
     #[tokio::test(start_paused = true)]

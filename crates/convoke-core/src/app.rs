@@ -82,6 +82,8 @@ pub struct App {
     live: LiveListeners,
     awaited: HashSet<&'static str>,
     kept: Vec<KeptType>,
+    never_rebuilt: Vec<String>,
+    views_may_forget: bool,
     by_hand: HashSet<TypeId>,
     groups: groups::GroupDeclarations,
     functions: Vec<(TypeId, &'static str, &'static Location<'static>)>,
@@ -121,6 +123,8 @@ impl App {
             live: LiveListeners::default(),
             awaited: HashSet::new(),
             kept: Vec::new(),
+            never_rebuilt: Vec::new(),
+            views_may_forget: false,
             by_hand: HashSet::new(),
             groups: groups::GroupDeclarations::default(),
             functions: Vec::new(),
@@ -236,8 +240,8 @@ impl App {
 
     /// Adds a readiness check for a dependency of your handlers, such as a database.
     ///
-    /// The node is not ready while `check` fails or takes longer than 500 ms. The check runs each time the
-    /// node's health is requested.
+    /// The node is not ready while `check` fails or takes longer than 500 ms. The check runs at startup, every few
+    /// seconds, and each time the node's health is requested.
     #[doc(alias = "readiness")]
     #[must_use]
     pub fn health_check<C, F, E>(mut self, name: impl Into<String>, check: C) -> Self

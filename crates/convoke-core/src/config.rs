@@ -69,7 +69,7 @@ pub struct Config {
     /// The timeout of a request that is forwarded to the leader. The request's deadline can shorten it.
     /// Default: 30 s.
     pub forward_timeout: Duration,
-    /// How long a graceful shutdown waits for in-flight work. Default: 10 s.
+    /// How long a graceful shutdown waits for in-flight work. Default: 10 s, or 25 s in edition 2027.
     pub leave_timeout: Duration,
     /// The maximum number of messages in the service's outbox while the broker is unavailable. At this limit,
     /// handlers that stage messages accept no new work. At least 1. Default: 100,000.

@@ -19,6 +19,7 @@ pub(crate) mod outgoing;
 pub(crate) mod pairing;
 pub(crate) mod problems;
 pub(crate) mod projection;
+pub(crate) mod readiness;
 pub mod report;
 pub(crate) mod shared;
 pub(crate) mod singleton;

@@ -73,6 +73,7 @@ pub(super) fn build(mut app: App) -> Result<Built, BuildError> {
     let scheduled = scheduled(&mut app);
     let groups = super::groups::plan(&mut app);
     let is_named = app.node.is_some();
+    read_models::keep_projected(&mut app);
     let node = app.node.take().unwrap_or_else(machine_name);
     let mut problems = std::mem::take(&mut app.problems);
     problems.extend(app.config.problems());
@@ -128,6 +129,7 @@ pub(super) fn build(mut app: App) -> Result<Built, BuildError> {
         live: app.live,
         awaited,
         kept: app.kept,
+        views_may_forget: app.views_may_forget,
         forgotten,
         warnings,
     })

@@ -5,7 +5,10 @@ use std::{
 };
 
 use futures_util::future::try_join_all;
-use tokio::{sync::watch, task::JoinSet};
+use tokio::{
+    sync::{Notify, watch},
+    task::JoinSet,
+};
 use tracing::{debug, info, warn};
 
 use super::{groups, read_models};
@@ -27,7 +30,7 @@ use crate::{
         claim::Leases,
         consumer::{ConsumerHandlers, ConsumerService, ForwardedAnswer},
         dispatch::{EndpointServer, HandlerEndpoint, HandlerInfo},
-        fresh::FreshViews,
+        fresh::{FreshViews, ViewGaps},
         leading::NodeLeadership,
         lifecycle::Node,
         limits::ExclusiveKeys,
@@ -38,6 +41,7 @@ use crate::{
         outbox::OutboxRelay,
         pairing::PairingGuard,
         projection::{KeptType, Projections},
+        readiness::{self, YieldedHandlers},
         report::register_metrics,
         shared::NodeShared,
         singleton::{self, SingletonTask},
@@ -63,6 +67,7 @@ pub struct Built {
     pub(super) live: LiveListeners,
     pub(super) awaited: HashSet<&'static str>,
     pub(super) kept: Vec<KeptType>,
+    pub(super) views_may_forget: bool,
     /// What to do, when nothing is handled and that looks like a mistake.
     pub(super) forgotten: Option<&'static str>,
     /// Likely mistakes that did not fail the build.
@@ -149,13 +154,15 @@ impl Built {
         let inner = Arc::new(NodeInner {
             replaying: AtomicBool::new(consumers.iter().any(|one| one.0 == Subscription::View)),
             endpoints: requests.iter().map(|endpoint| (endpoint.info.name, endpoint.clone())).collect(),
+            replayed: Notify::new(),
+            yielded: YieldedHandlers::new(activity.handlers.len()),
             activity,
             budget: RetryBudget::new(),
             callers: CallMetrics::default(),
             carried,
             live: self.live,
             awaited,
-            views_begin: OnceLock::new(),
+            view_gaps: ViewGaps::new(shared.config.edition, self.views_may_forget),
             announced: watch::Sender::new(false),
             drained: AtomicBool::new(false),
             forwarded: OnceLock::new(),
@@ -173,11 +180,12 @@ impl Built {
             backlogs: NodeBacklogs::default(),
         });
         let pairing = prepare_stores(&inner, preparation).await.inspect_err(|_| inner.transport.abandon())?;
+        let watching = readiness::watch(&inner).await;
         register_metrics(&inner);
         inner.transport.inspected_by(NodeInspector::new(&inner));
         let forwarded = inner.forwarded.get_or_init(|| ForwardedAnswer::requests(&inner));
         // From here on a failure drops the node, and with it whatever was joined so far.
-        let mut node = Node::new(inner.clone(), pairing);
+        let mut node = Node::new(inner.clone(), pairing, watching);
         consume_all(&inner, consumers, &self.groups).await?;
         serve(&inner, requests).await?;
         if let Some(leading) = &inner.leading {
@@ -186,6 +194,7 @@ impl Built {
             node.singletons = singleton::start(&inner, singletons);
         }
         node.schedules = schedule::send_ticks(&inner, scheduled);
+        readiness::wait_for_short_replay(&inner).await;
         Ok(node)
     }
 }

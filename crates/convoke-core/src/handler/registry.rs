@@ -13,6 +13,7 @@ use crate::{
     runtime::{
         context::MistakeLines,
         dispatch::{Direct, HandlerInfo, ReadMessage, TypedEndpoint, direct},
+        projection::KeptType,
     },
 };
 
@@ -27,6 +28,8 @@ pub(crate) struct RegisteredHandler {
     pub(crate) info: HandlerInfo,
     pub(crate) read: Box<dyn ReadMessage>,
     pub(crate) run: Box<dyn RunHandler>,
+    /// How to keep its message, if that is an event.
+    pub(crate) event: Option<KeptType>,
     /// A `Direct<M>`.
     pub(crate) direct: Box<dyn Any + Send + Sync>,
     pub(crate) handler: Arc<dyn Any + Send + Sync>,
@@ -68,6 +71,7 @@ impl Registry {
             info,
             read: Box::new(typed.clone()),
             run: Box::new(typed),
+            event: matches!(M::Kind::KIND, MessageKind::Event).then(KeptType::of::<M>),
             direct: Box::new(direct),
             handler,
         });

@@ -13,12 +13,12 @@ use std::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
-    time::SystemTime,
 };
 
-use jiff::Timestamp;
-use tokio::{sync::watch, time::Instant};
-use tracing::warn;
+use tokio::{
+    sync::{Notify, watch},
+    time::Instant,
+};
 
 use crate::{
     backend::{coordinator::leadership::Fence, forward::ForwardedRequests},
@@ -26,13 +26,14 @@ use crate::{
     runtime::{
         claim::Leases,
         dispatch::{EndpointServer, HandlerEndpoint, HandlerInfo},
-        fresh::FreshViews,
+        fresh::{FreshViews, ViewGaps},
         leading::NodeLeadership,
         limits::ExclusiveKeys,
         live::LiveListeners,
         mediator::RetryBudget,
         metrics::CallMetrics,
         projection::Projections,
+        readiness::YieldedHandlers,
         shared::NodeShared,
     },
 };
@@ -70,11 +71,13 @@ pub(crate) struct NodeInner {
     pub(crate) leading: Option<NodeLeadership>,
     /// True until the views have handled everything that their stream held at the start.
     pub(crate) replaying: AtomicBool,
+    /// Wakes the start, which waits a moment for the replay.
+    pub(crate) replayed: Notify,
     /// `None` unless a fresh query waits for the views.
     pub(crate) fresh_views: Option<FreshViews>,
     pub(crate) projections: Projections,
-    /// The publication time of the oldest event that the views received, if the stream has dropped older ones.
-    pub(crate) views_begin: OnceLock<String>,
+    pub(crate) view_gaps: ViewGaps,
+    pub(crate) yielded: YieldedHandlers,
     /// Serves the requests that other nodes forward to this node as their leader.
     pub(crate) forwarded: OnceLock<ForwardedRequests>,
     /// True once the node reports that it is stopping, which can precede the shutdown.
@@ -88,7 +91,7 @@ impl NodeInner {
     /// everything to travel.
     pub(crate) fn own_server(self: &Arc<Self>, name: &str) -> Option<EndpointServer> {
         let endpoint = self.endpoints.get(name)?;
-        let here = !self.encodes_always() && !endpoint.awaits_read_model(self);
+        let here = !self.encodes_always() && !endpoint.is_unready(self);
         here.then(|| EndpointServer::new(self.clone(), endpoint.clone()))
     }
 
@@ -122,14 +125,9 @@ impl NodeInner {
         self.endpoints.get(command).is_some_and(|endpoint| endpoint.info.options.schedule.is_some())
     }
 
-    pub(crate) fn views_begin_at(&self, oldest: SystemTime) {
-        let oldest = Timestamp::try_from(oldest).unwrap_or_default().strftime("%FT%TZ").to_string();
-        warn!(oldest, "the views are missing older events, which the stream no longer retains");
-        let _ = self.views_begin.set(oldest); // a later look cannot bring them back
-    }
-
     pub(crate) fn views_caught_up(&self) {
         self.replaying.store(false, Ordering::Release);
+        self.replayed.notify_one();
     }
 
     /// Returns `true` while the views are being replayed.

@@ -8,4 +8,6 @@ mod letters;
 mod order;
 mod outages;
 mod partitions;
+mod slow_jobs;
+mod unready;
 mod views;

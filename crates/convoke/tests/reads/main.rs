@@ -15,4 +15,5 @@ mod service;
 mod sessions;
 mod stalls;
 mod stopped;
+mod view_gaps;
 mod wiring;

@@ -53,6 +53,9 @@ impl Policy {
 
     /// Shows a handler's failure in the node's health, if this subscription reports failures.
     pub(super) fn report(self, by: &EndpointServer, on: &ArrivedMessage, fate: EventFate, why: &dyn Display) {
+        if fate == EventFate::Missing {
+            by.node.view_gaps.note_skipped();
+        }
         if self.reports_health {
             by.node.failing.failed(&by.endpoint.info.title, &on.shown(), fate, &why.to_string());
         }

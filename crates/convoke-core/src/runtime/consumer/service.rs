@@ -47,7 +47,7 @@ impl Consume for ConsumerService {
     }
 
     fn begins_at(&self, oldest: SystemTime) {
-        self.0.node.views_begin_at(oldest);
+        self.0.node.view_gaps.begin_at(oldest);
     }
 
     fn passed_over(&self, epoch: u64, places: RangeInclusive<u64>) {
@@ -79,7 +79,8 @@ impl Consume for ConsumerService {
     }
 
     fn job_room(&self, name: &str) -> Option<usize> {
-        self.0.handlers.get(name)?.first()?.endpoint.circuit.job_room()
+        let endpoint = &self.0.handlers.get(name)?.first()?.endpoint;
+        if endpoint.is_unready(&self.0.node) { Some(0) } else { endpoint.circuit.job_room() }
     }
 
     fn needs_resume(&self) -> bool {
@@ -90,6 +91,9 @@ impl Consume for ConsumerService {
         let ConsumerHandlers { node, subscription, retries, .. } = &*self.0;
         if let (StreamNotice::Replaced(next), Some(views)) = (notice, self.0.fresh_views()) {
             views.replaced(next);
+        }
+        if let Tracking::View = self.0.tracking {
+            node.view_gaps.notice(notice);
         }
         match (notice, self.0.checkpoint()) {
             (StreamNotice::Gap(gap), _) => node.gaps.report(&node.identity.node, subscription, gap),

@@ -174,6 +174,7 @@ impl ConsumerSession<'_> {
             }
             // A view would dead-letter it at every start. The other consumers do so once.
             (Err(_), _) if !settling.acks() => {
+                consume.notice(StreamNotice::Skipped(position));
                 consume.passed_over(position.epoch, sequence..=sequence);
                 self.settle(sequence, None).done(Settled::Done)
             }
