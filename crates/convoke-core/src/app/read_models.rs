@@ -134,6 +134,10 @@ fn of_query(HandlerInfo { read, kind, .. }: &HandlerInfo, infos: &[&HandlerInfo]
 /// Makes the checks that need the backends. It must precede the node's first publish.
 pub(super) async fn prepare(node: &NodeInner) -> Result<(), Error> {
     check_backends(node)?;
+    let has_views = node.activity.handlers.iter().any(|handler| handler.info.options.view);
+    if let Some(max_age) = node.transport.event_retention().filter(|_| has_views) {
+        node.view_gaps.warn_of_expiry(max_age);
+    }
     node.projections.prepare(node).await
 }
 

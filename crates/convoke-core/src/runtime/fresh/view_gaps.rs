@@ -4,7 +4,7 @@ use std::{
         OnceLock,
         atomic::{AtomicBool, Ordering},
     },
-    time::SystemTime,
+    time::{Duration, SystemTime},
 };
 
 use jiff::Timestamp;
@@ -34,6 +34,13 @@ pub(crate) struct ViewGaps {
 impl ViewGaps {
     pub(crate) fn new(edition: Edition, may_forget: bool) -> Self {
         Self { is_strict: edition.is_2027(), may_forget, ..Self::default() }
+    }
+
+    /// Warns from the first start on, because the node would otherwise work until the stream drops its first event.
+    pub(crate) fn warn_of_expiry(&self, max_age: Duration) {
+        if self.is_strict && !self.may_forget {
+            warn!(?max_age, "once the stream has dropped an event, a node with views no longer becomes ready; {REMEDY}");
+        }
     }
 
     /// Notes that the stream has dropped the events before this time.
