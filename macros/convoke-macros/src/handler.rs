@@ -5,7 +5,7 @@ use syn::{FnArg, ItemFn, Type, ext::IdentExt, spanned::Spanned};
 use crate::{
     attribute::cfgs,
     errors::Errors,
-    root::Root,
+    root::{Root, in_one_scope},
     shape::{Arg, Shape, marked_once},
 };
 
@@ -34,7 +34,8 @@ fn generate(args: TokenStream, function: &ItemFn, errors: &mut Errors) -> Option
     marked_once(function.attrs.iter(), errors);
     let options = Options::of_tokens(args, errors);
     let shape = Shape::of_function(&function.sig, errors)?;
-    errors.is_empty().then(|| Function { function, root: &options.root, options: &options, shape }.expand())
+    let generated = Function { function, root: &options.root, options: &options, shape };
+    errors.is_empty().then(|| in_one_scope(generated.expand(), function.sig.ident.span()))
 }
 
 /// A function that is a handler.

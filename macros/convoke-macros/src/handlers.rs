@@ -6,7 +6,7 @@ use crate::{
     attribute::{Known, Reader, cfgs, is_handler},
     errors::Errors,
     handler::Options,
-    root::Root,
+    root::{Root, in_one_scope},
     shape::{Shape, marked_once, title},
 };
 
@@ -28,7 +28,7 @@ pub(crate) fn expand(args: TokenStream, item: TokenStream) -> TokenStream {
             errors.on(of, "`#[handlers]` goes on `impl Type { .. }`, not on the implementation of a trait");
             None
         }
-        None => Some(generate(&block, &root, &marked, &mut errors)),
+        None => Some(in_one_scope(generate(&block, &root, &marked, &mut errors), block.impl_token.span)),
     };
     let errors = errors.into_tokens();
     quote!(#block #errors #generated)

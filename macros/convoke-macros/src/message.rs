@@ -2,7 +2,10 @@ use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
 use syn::{Data, DeriveInput, GenericParam, spanned::Spanned};
 
-use crate::{errors::Errors, root::Root};
+use crate::{
+    errors::Errors,
+    root::{Root, in_one_scope},
+};
 
 mod options;
 
@@ -52,7 +55,8 @@ pub(crate) fn expand(input: TokenStream, kind: Kind) -> TokenStream {
     let mut errors = Errors::default();
     let options = Options::read(&input, kind, &mut errors);
     // With a mistake in an option the type is a message all the same: its handlers are not blamed as well.
-    let generated = check(&input, &options, &mut errors).then(|| generate(&input, kind, &options));
+    let generated = check(&input, &options, &mut errors)
+        .then(|| in_one_scope(generate(&input, kind, &options), input.ident.span()));
     let errors = errors.into_tokens();
     quote!(#errors #generated)
 }

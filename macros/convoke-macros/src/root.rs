@@ -50,6 +50,32 @@ pub(crate) fn respan(tokens: impl ToTokens, span: Span) -> TokenStream {
     moved.collect()
 }
 
+/// Makes `self` and the generated variables resolve as if they were all written at `anchor`.
+///
+/// They take the spans of the user's tokens, for the sake of errors. In `macro_rules!`, some of those tokens come from the
+/// macro and some from its caller, and hygiene would keep a variable from seeing its own declaration.
+pub(crate) fn in_one_scope(tokens: TokenStream, anchor: Span) -> TokenStream {
+    let is_variable = |name: &str| {
+        let generated = name.strip_prefix("__").filter(|rest| *rest != "private");
+        name == "self" || generated.is_some_and(|rest| rest.starts_with(char::is_lowercase))
+    };
+    let resolved = tokens.into_iter().map(|mut tree| {
+        let span = tree.span();
+        match &tree {
+            TokenTree::Group(group) => {
+                tree = Group::new(group.delimiter(), in_one_scope(group.stream(), anchor)).into();
+                tree.set_span(span);
+            }
+            TokenTree::Ident(name) if is_variable(&name.to_string()) => {
+                tree.set_span(span.resolved_at(anchor))
+            }
+            _ => {}
+        }
+        tree
+    });
+    resolved.collect()
+}
+
 #[cfg(test)]
 mod tests {
     use quote::quote;

@@ -1,6 +1,9 @@
 use proc_macro2::Span;
 use quote::ToTokens;
-use syn::{Attribute, FnArg, Ident, ReturnType, Signature, Type, TypeReference, spanned::Spanned};
+use syn::{
+    Attribute, FnArg, GenericArgument, Ident, PathArguments, PathSegment, ReturnType, Signature, Type,
+    TypeReference, spanned::Spanned,
+};
 
 use crate::{attribute::is_handler, errors::Errors};
 
@@ -74,7 +77,12 @@ impl<'a> Shape<'a> {
             FnArg::Typed(arg) => rest(&arg.ty, errors),
             FnArg::Receiver(_) => None,
         });
-        let rest = rest.collect();
+        let rest: Vec<_> = rest.collect();
+        if let Some(later) = misplaced_message(message, &rest, &signature.output) {
+            let (later, first) = (title(later), title(ungrouped(message)));
+            errors.on(message, format!("the message comes first: move `{later}` before `{first}`"));
+            return None;
+        }
         Some(Self { name: &signature.ident, message, rest, output })
     }
 }
@@ -107,9 +115,49 @@ fn output(signature: &Signature, errors: &mut Errors) -> Span {
     signature.ident.span()
 }
 
+/// The message, if it follows an extractor as a body does in axum.
+fn misplaced_message<'a>(first: &Type, rest: &[Arg<'a>], output: &ReturnType) -> Option<&'a Type> {
+    let mut later = rest.iter().filter_map(|arg| match arg {
+        Arg::Extractor(ty) => Some(*ty),
+        Arg::Context(_) => None,
+    });
+    match outcome_of(output) {
+        Some(message) if message == ungrouped(first) => None,
+        Some(message) => later.find(|ty| *ty == message),
+        None => later.rfind(|ty| is_extractor(first) && !is_extractor(ty)),
+    }
+}
+
+/// The `M` of `-> Outcome<M>`.
+fn outcome_of(output: &ReturnType) -> Option<&Type> {
+    let ReturnType::Type(_, ty) = output else { return None };
+    let outcome = last_segment(ty).filter(|last| last.ident == "Outcome")?;
+    let PathArguments::AngleBracketed(generics) = &outcome.arguments else { return None };
+    let GenericArgument::Type(message) = generics.args.first()? else { return None };
+    Some(ungrouped(message))
+}
+
+/// Judged by its name. A message may be called `State` or `Tx`, but it has no generics.
+fn is_extractor(ty: &Type) -> bool {
+    last_segment(ty).is_some_and(|last| {
+        let names = if last.arguments.is_none() { ["AnyTx", "Mediator"] } else { ["State", "Tx"] };
+        names.iter().any(|name| last.ident == name)
+    })
+}
+
+fn last_segment(ty: &Type) -> Option<&PathSegment> {
+    let Type::Path(path) = ungrouped(ty) else { return None };
+    path.path.segments.last()
+}
+
+/// The type inside the invisible group in which `macro_rules!` passes a `$name:ty`.
+fn ungrouped(ty: &Type) -> &Type {
+    if let Type::Group(group) = ty { ungrouped(&group.elem) } else { ty }
+}
+
 /// The first argument, when it can be a message.
 fn message<'a>(ty: &'a Type, errors: &mut Errors) -> Option<&'a Type> {
-    match ty {
+    match ungrouped(ty) {
         Type::Reference(reference) if is_context(&reference.elem) => {
             errors.on(reference, "the message comes first, then the context");
         }
@@ -120,14 +168,14 @@ fn message<'a>(ty: &'a Type, errors: &mut Errors) -> Option<&'a Type> {
         Type::ImplTrait(generic) => {
             errors.on(generic, "a handler has no generics: it handles one message type")
         }
-        ty => return Some(ty),
+        _ => return Some(ty),
     }
     None
 }
 
 /// An argument after the message.
 fn rest<'a>(ty: &'a Type, errors: &mut Errors) -> Option<Arg<'a>> {
-    match ty {
+    match ungrouped(ty) {
         Type::Reference(reference) if reference.mutability.is_some() => {
             errors.on(reference, "the context is shared: take `&Context`");
         }
@@ -143,7 +191,7 @@ fn rest<'a>(ty: &'a Type, errors: &mut Errors) -> Option<Arg<'a>> {
 
 /// Judged by its name, which is all a macro sees.
 fn is_context(ty: &Type) -> bool {
-    matches!(ty, Type::Path(path) if path.path.segments.last().is_some_and(|last| last.ident == "Context"))
+    last_segment(ty).is_some_and(|last| last.ident == "Context")
 }
 
 /// `Orders` for `my::Orders<S>`, for texts.

@@ -24,7 +24,9 @@ pub struct FromParts<F, A> {
 #[diagnostic::on_unimplemented(
     message = "this function cannot build a message from a request",
     label = "not a function from axum extractors to a message",
-    note = "write the type of each argument: `|Path(id): Path<u64>| ShipOrder {{ id }}`"
+    note = "write the type of each argument: `|Path(id): Path<u64>| ShipOrder {{ id }}`",
+    note = "return the message itself: the function cannot be `async` or return a `Result`",
+    note = "to await or fail, use an extractor of your own (`FromRequestParts`), or send from an ordinary axum handler"
 )]
 pub trait Make<A>: Clone + Send + Sync + 'static {
     /// The message that the function builds.
@@ -82,6 +84,7 @@ impl<S: Sync> Extractors<S, ()> for () {
     }
 }
 
+#[diagnostic::do_not_recommend]
 impl<F, M> Make<()> for F
 where
     F: Fn() -> M + Clone + Send + Sync + 'static,
@@ -114,6 +117,7 @@ macro_rules! extractors {
             }
         }
 
+        #[diagnostic::do_not_recommend]
         impl<F, M, $($part,)* $last> Make<($($part,)* $last,)> for F
         where
             F: Fn($($part,)* $last) -> M + Clone + Send + Sync + 'static,

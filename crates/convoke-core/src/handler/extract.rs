@@ -9,7 +9,8 @@ use crate::{
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be an argument of a handler",
     label = "not the message, not `&Context`, and not an extractor",
-    note = "take `State<{Self}>` for a value of the app's state, or implement `Extract` for `{Self}`"
+    note = "for a value of the app's state, take `convoke::State<T>`: axum's `State` and other extractors work only in routes",
+    note = "to take a type of your own, implement `Extract` for it"
 )]
 pub trait Extract: Sized + Send {
     /// The value that is looked up once, when the app is built.
