@@ -31,7 +31,7 @@ impl Context {
     pub async fn once<T, E, F>(&self, name: &str, step: impl FnOnce(Uuid) -> F) -> Result<T, Fault>
     where
         T: Serialize + DeserializeOwned,
-        E: Into<BoxError>,
+        E: Into<BoxError>, // if it cannot be inferred, end the closure with `Ok::<_, BoxError>(..)`
         F: Future<Output = Result<T, E>>,
     {
         let running = self.begin_step(name, None)?;

@@ -96,15 +96,18 @@ impl Context {
     /// [`commit_with`](Self::commit_with). If the stores have no outbox, the messages are published just
     /// before the result is stored.
     ///
+    /// The closure can return any error, or a [`Fault`]. If nothing else determines its error type, end it with
+    /// `Ok::<_, BoxError>(..)`, with which `?` accepts both.
+    ///
     /// A name identifies one step per message. In a loop, include the item in the name.
     ///
     /// ```
-    /// # use convoke_core::{Command, Context, Event, Fault};
+    /// # use convoke_core::{BoxError, Command, Context, Event, Fault};
     /// # async fn handler(cx: &Context, approved: impl Event, notify: impl Command) -> Result<(), Fault> {
     /// cx.transaction("announce", async |()| {
     ///     cx.publish(approved);
     ///     cx.enqueue(notify);
-    ///     Ok::<_, std::io::Error>(())
+    ///     Ok::<_, BoxError>(())
     /// })
     /// .await?;
     /// # Ok(())
@@ -117,7 +120,7 @@ impl Context {
     where
         X: StepTransaction,
         T: Serialize + DeserializeOwned,
-        E: Into<BoxError>,
+        E: Into<BoxError>, // if it cannot be inferred, end the closure with `Ok::<_, BoxError>(..)`
         F: Future<Output = Result<T, E>>,
     {
         let running = self.begin_step(name, None)?;
