@@ -9,4 +9,5 @@ pub(crate) mod sharded;
 pub mod size;
 pub mod sync;
 pub mod telemetry;
+pub(crate) mod test_clock;
 pub mod text;

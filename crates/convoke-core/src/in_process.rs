@@ -45,6 +45,8 @@ use crate::{
 use bus::{BusHub, EnteredRequest, MESSAGE_BYTES_MAX};
 use member::BusMembership;
 
+#[doc(hidden)]
+pub use crate::base::test_clock::TestClock;
 pub(crate) use stores::stores_of_one_node;
 pub use stores::{InProcessStores, stores_in_process};
 pub use watch::{Bus, Faults};
@@ -368,6 +370,14 @@ impl Transport for InProcess {
 
     fn health(&self) -> TransportHealth {
         TransportHealth::Up
+    }
+
+    fn broker_time(&self) -> Option<SystemTime> {
+        self.bus.time_after_skips()
+    }
+
+    fn test_clock(&self) -> Option<&Arc<TestClock>> {
+        self.bus.clock.get()
     }
 
     fn in_process(&self) -> Option<&InProcess> {

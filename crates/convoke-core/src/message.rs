@@ -19,7 +19,8 @@ use crate::message::{codec::Codec, outcome::Never};
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a message",
     label = "not a command, a query or an event",
-    note = "add `#[derive(Command)]`, `#[derive(Query)]` or `#[derive(Event)]` to `{Self}`"
+    note = "add `#[derive(Command)]`, `#[derive(Query)]` or `#[derive(Event)]` to `{Self}`",
+    note = "in a handler, the message comes first, and extractors such as `State` follow it"
 )]
 pub trait Message: Serialize + DeserializeOwned + Clone + Send + Sync + 'static {
     /// The stable wire name, such as `orders.place.v1`.

@@ -1,6 +1,7 @@
 #[cfg(feature = "_sql")]
 mod database;
 mod faulty;
+mod settle;
 mod setup;
 mod stores;
 mod time;
@@ -16,16 +17,9 @@ use convoke_core::{
 use faulty::FaultyNode;
 pub use setup::Setup;
 use stores::TestStores;
-use tokio::time::{Instant, sleep, timeout};
 
 /// The time for which a test waits for the app to rest. Paused time passes at once when nothing else is left to do.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The same under faults: leases run out, calls time out, pauses grow.
-const SETTLE_TIMEOUT_UNDER_FAULTS: Duration = Duration::from_secs(600);
-/// How long one look waits for projections. After it, the reason for the delay is known.
-const PROJECTIONS_WAIT: Duration = Duration::from_secs(1);
-/// The pause between looks at a database's outbox, and at a projection that has stopped.
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
 /// Runs a production app on a private in-process bus, for tests.
 ///
@@ -84,9 +78,14 @@ impl TestApp {
     }
 
     async fn start_with(app: App, stores: TestStores) -> Self {
+        Self::start_on(app, Self::new_bus(), stores).await
+    }
+
+    fn new_bus() -> InProcess {
         let place = InProcess::new();
         place.bus().encode_always();
-        Self::start_on(app, place, stores).await
+        place.bus().clock(); // before any timer starts
+        place
     }
 
     /// Starts another node on the same bus and stores. Give it a different ID with `App::node`.
@@ -126,51 +125,6 @@ impl TestApp {
     /// Returns a handle for inspecting the bus and injecting duplicate deliveries.
     pub fn bus(&self) -> Bus {
         self.place.bus()
-    }
-
-    /// Waits until every request has a response and every consumer has settled every event. With a database, it also
-    /// waits until the outbox is empty and this node's projections have applied every event.
-    ///
-    /// It tracks in-flight messages instead of sleeping.
-    ///
-    /// # Panics
-    /// Panics after 60 s of test time, or 600 s with fault injection. This usually means that a handler hangs,
-    /// that events form a cycle, or that a projection has stopped.
-    pub async fn settled(&self) {
-        let limit = if self.faulty.is_some() { SETTLE_TIMEOUT_UNDER_FAULTS } else { SETTLE_TIMEOUT };
-        let mut obstacle = String::new();
-        let settle = async {
-            loop {
-                let relayed = self.stores.relayed().await;
-                self.bus_settled().await;
-                // Otherwise a handler may have ended while its messages were still in the outbox.
-                if relayed.is_some() && self.stores.relayed().await == relayed {
-                    match self.projections_settled(Instant::now() + PROJECTIONS_WAIT).await {
-                        Ok(()) => return,
-                        Err(problem) => obstacle = format!(": {problem}"),
-                    }
-                }
-                sleep(LOOK_AGAIN).await;
-            }
-        };
-        let rests = timeout(limit, settle).await;
-        assert!(rests.is_ok(), "the app did not become idle within {limit:?}{obstacle}");
-    }
-
-    async fn bus_settled(&self) {
-        let bus = self.place.bus();
-        match &self.faulty {
-            None => bus.settled().await,
-            Some(faulty) => faulty.settled(async || bus.settled().await).await,
-        }
-    }
-
-    async fn projections_settled(&self, deadline: Instant) -> Result<(), String> {
-        let settled = async |mediator: Mediator| mediator.projections_settled(deadline).await;
-        match &self.faulty {
-            None => settled(self.mediator.clone()).await,
-            Some(faulty) => faulty.call(settled, |_| false).await,
-        }
     }
 
     /// Lists the faults injected so far, in order.

@@ -215,6 +215,11 @@ pub trait Transport: Any + Send + Sync {
     fn broker_time(&self) -> Option<SystemTime> {
         None
     }
+    /// The clock that a test moves forward, if this is its in-process bus.
+    #[doc(hidden)]
+    fn test_clock(&self) -> Option<&Arc<crate::base::test_clock::TestClock>> {
+        None
+    }
     /// Returns how long after an event was stored it may be delivered again, also if it was settled. A group remembers each
     /// handled event for this long. The default, `None`, means that the node's `retention` is enough.
     fn event_retention(&self) -> Option<Duration> {

@@ -2,17 +2,14 @@ use std::{
     any::Any,
     collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
     sync::{
-        Arc, Weak,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{SystemTime, UNIX_EPOCH},
 };
 
 use rustc_hash::FxBuildHasher;
-use tokio::{
-    sync::Notify,
-    time::{Instant, sleep},
-};
+use tokio::{sync::Notify, time::Instant};
 use uuid::Uuid;
 
 use super::{
@@ -34,7 +31,11 @@ use crate::{
             TransportErrorKind,
         },
     },
-    base::{sharded::ShardedCopies, sync::Mutex},
+    base::{
+        sharded::ShardedCopies,
+        sync::Mutex,
+        test_clock::{TestClock, Timer},
+    },
     message::{codec::Codec, payload::Payload},
     runtime::dispatch::EndpointServer,
 };
@@ -68,6 +69,7 @@ pub(super) struct BusHub {
     has_history: AtomicBool,
     pub(super) pending: PendingWork,
     pub(super) faults: Faults,
+    pub(super) clock: OnceLock<Arc<TestClock>>,
     encodes: AtomicBool,
 }
 
@@ -318,6 +320,12 @@ impl BusHub {
         Ok(receipt)
     }
 
+    /// The time on this bus, if a test has moved it ahead of the wall clock.
+    pub(super) fn time_after_skips(&self) -> Option<SystemTime> {
+        let skipped = self.clock.get()?.skipped();
+        SystemTime::now().checked_add(skipped).filter(|_| !skipped.is_zero())
+    }
+
     /// Stores a job later. One under an id that waits already changes nothing.
     pub(super) fn schedule(
         self: &Arc<Self>,
@@ -325,7 +333,8 @@ impl BusHub {
         due: SystemTime,
         job: Option<u128>,
     ) -> Result<Receipt, TransportError> {
-        let Some(after) = due.duration_since(SystemTime::now()).ok().filter(|after| !after.is_zero()) else {
+        let now = self.time_after_skips().unwrap_or_else(SystemTime::now);
+        let Some(after) = due.duration_since(now).ok().filter(|after| !after.is_zero()) else {
             return self.enqueue(message);
         };
         let id = message.envelope.id();
@@ -336,8 +345,9 @@ impl BusHub {
         let message = self.as_stored(message)?;
         let (bus, name, envelope) = (self.clone(), message.name, message.envelope.clone());
         self.jobs.reserve(name)?;
+        let timer = Timer::new(self.clock.get(), after, None);
         let waiting = tokio::spawn(async move {
-            sleep(after).await;
+            timer.wait().await;
             let mut scheduled = bus.scheduled.lock();
             // A cancellation can come too late to abort this task.
             if scheduled.remove(&id).is_some() {

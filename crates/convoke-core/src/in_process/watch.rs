@@ -4,17 +4,22 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
 use super::{bus::BusHub, dead_letters::DeadLetterAdmin};
 use crate::{
     backend::dead_letter::{DeadLetter, DeadLetters},
+    base::test_clock::TestClock,
     message::{
         Message,
         codec::Limits,
         payload::{Payload, take},
     },
 };
+
+/// How often [`Bus::settled`] yields to a reader before it sleeps. Paused time does not advance while a task yields.
+const YIELDS_MAX: u32 = 1000;
 
 /// A test handle to an in-process bus. It records messages, tracks in-flight work and injects faults.
 #[derive(Clone)]
@@ -42,14 +47,32 @@ impl Bus {
     ///
     /// It tracks in-flight messages instead of sleeping.
     pub async fn settled(&self) {
+        let mut yields = 0;
         loop {
             self.bus.pending.rest().await;
             // A reader may be about to take an event that was stored just now: it is behind, not at rest.
             if !self.bus.is_behind() {
                 return;
             }
-            tokio::task::yield_now().await;
+            if yields < YIELDS_MAX {
+                yields += 1;
+                tokio::task::yield_now().await;
+            } else {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
         }
+    }
+
+    /// Returns the clock that a test can move forward. Only timers that start after the first call follow it.
+    #[doc(hidden)]
+    pub fn clock(&self) -> Arc<TestClock> {
+        self.bus.clock.get_or_init(|| Arc::new(TestClock::new())).clone()
+    }
+
+    /// Returns the number of requests, events and jobs that nodes have taken and not settled.
+    #[doc(hidden)]
+    pub fn in_flight(&self) -> usize {
+        self.bus.pending.count()
     }
 
     /// Returns `true` if any delayed commands are waiting.

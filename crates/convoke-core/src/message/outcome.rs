@@ -1,3 +1,5 @@
+mod boxed;
+
 use std::{
     any::{Any, TypeId},
     fmt,
@@ -148,6 +150,7 @@ impl Fault {
             is_undeclared_rejection: false,
             hint: None,
         }))
+        .unboxed()
     }
     /// A fault that no further attempt can cure.
     pub(crate) fn poison(source: impl Into<BoxError>) -> Self {

@@ -42,8 +42,8 @@ use crate::{
         payload::{AnswerBody, MessageBody, Payload},
     },
     runtime::{
-        context::{MistakeLines, RunDeadline},
         circuit::HandlerCircuit,
+        context::{MistakeLines, RunDeadline},
         limits::SharedLimits,
         metrics::{HandlerMetrics, NotAdmitted},
         node::NodeInner,

@@ -17,6 +17,7 @@ use crate::{
     base::{
         backoff::{Backoff, shortened},
         log_limit::OutageLines,
+        test_clock::Timer,
     },
     config::Config,
     runtime::{outbox::OutboxRelay, pairing::PairingGuard, problems::NodeProblems},
@@ -99,6 +100,19 @@ impl NodeShared {
                 return Err(Unanswered::Stopping);
             }
             self.pause(AWAY_PAUSE).await;
+        }
+    }
+
+    /// Like [`pause`](Self::pause), before a handler is retried. A test can skip it.
+    pub(crate) async fn backoff_pause(&self, handler: &str, pause: Duration) {
+        self.wait_for(&Timer::new(self.transport.test_clock(), pause, Some(handler))).await;
+    }
+
+    /// Waits until the timer is due or the node stops.
+    pub(crate) async fn wait_for(&self, timer: &Timer) {
+        tokio::select! {
+            () = timer.wait() => {}
+            () = self.stopping() => {}
         }
     }
 

@@ -14,6 +14,7 @@ use crate::{
         store::{RecordContent, StoreError, StoreErrorKind, VersionedRecord},
         transport::{Outgoing, PARTITION_UNKEYED},
     },
+    base::test_clock::Timer,
     message::{MessageKind, envelope::Envelope, payload::Payload},
     runtime::{context::derived_id, node::NodeInner, shared::AWAY_PAUSE},
     schedule::{OnMissed, Schedule, Tick},
@@ -71,6 +72,7 @@ pub(crate) fn send_ticks(node: &Arc<NodeInner>, handlers: Vec<ScheduledHandler>)
     let senders = handlers.into_iter().map(|handler| TickSender {
         scope: format!("{}:{}:schedule:{}", identity.namespace, identity.service, handler.title),
         node: node.clone(),
+        timer: Timer::new(node.transport.test_clock(), Duration::ZERO, None),
         handler,
     });
     senders.map(TickSender::run).collect()
@@ -82,10 +84,12 @@ struct TickSender {
     handler: ScheduledHandler,
     /// The scope of its record.
     scope: String,
+    /// The latest sleep. It is kept until the next one, so that a test waits for the tick in between.
+    timer: Timer,
 }
 
 impl TickSender {
-    async fn run(self) {
+    async fn run(mut self) {
         let mut begun = false;
         while !self.node.is_stopping() {
             // The tick would go to another broker, and count as sent.
@@ -126,7 +130,7 @@ impl TickSender {
     }
 
     /// Takes the next step: sends what was not sent yet, or waits for the next time and takes it.
-    async fn advance(&self) -> Result<(), BoxError> {
+    async fn advance(&mut self) -> Result<(), BoxError> {
         let mut stored = self.load().await?;
         let Some(record) = &mut stored.value else { return self.begin().await };
         if let Some(tick) = record.unsent.take() {
@@ -134,7 +138,7 @@ impl TickSender {
             return Ok(stored.save().await?);
         }
         let Some(next) = self.handler.occurrences.next_after(record.until) else {
-            self.node.pause(REWRITE_AFTER).await;
+            self.sleep(REWRITE_AFTER).await;
             return Ok(());
         };
         if !self.wait_until(next, record.until).await {
@@ -162,7 +166,7 @@ impl TickSender {
 
     /// Waits until a time has come. `false`: it has not come within a day, the node stops, or the clock was set back to
     /// well before the `previous` time, so that earlier times are due first.
-    async fn wait_until(&self, time: Timestamp, previous: Timestamp) -> bool {
+    async fn wait_until(&mut self, time: Timestamp, previous: Timestamp) -> bool {
         let since = Instant::now();
         loop {
             let Ok(left) = Duration::try_from(time.duration_since(self.now())) else { return true };
@@ -173,8 +177,15 @@ impl TickSender {
             if is_set_back || self.node.is_stopping() || since.elapsed() >= REWRITE_AFTER {
                 return false;
             }
-            self.node.pause(left.min(SLEEP_MAX)).await;
+            // A test that skips a month would otherwise stop at every minute of it.
+            let most = if self.node.transport.test_clock().is_some() { REWRITE_AFTER } else { SLEEP_MAX };
+            self.sleep(left.min(most)).await;
         }
+    }
+
+    async fn sleep(&mut self, length: Duration) {
+        self.timer = Timer::new(self.node.transport.test_clock(), length, None);
+        self.node.wait_for(&self.timer).await;
     }
 
     /// Sends a tick under an id that follows from its time: the broker and the claim of its run drop repeats.

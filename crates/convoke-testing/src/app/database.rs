@@ -34,8 +34,8 @@ pub(super) struct TestDatabase {
 impl Setup {
     /// Runs the app on a new SQLite database with these migrations. It needs the `sqlite` feature.
     ///
-    /// Handlers can take an `AnyTx`, a `Tx<Sqlite>`, `State<Database>` or `State<SqlitePool>`. The database keeps its own
-    /// time, so do not pause Tokio's.
+    /// Handlers can take an `AnyTx`, a `Tx<Sqlite>`, `State<Database>` or `State<SqlitePool>`. Do not pause Tokio's
+    /// time: [`advance`](TestApp::advance) skips ahead without that.
     ///
     /// ```
     /// # use convoke_sql::{Migration, sqlx::query};
@@ -55,8 +55,8 @@ impl Setup {
 
     /// Starts a private Postgres server, and runs the app on it with these migrations. It needs the `postgres` feature.
     ///
-    /// Handlers can take an `AnyTx`, a `Tx<Postgres>`, `State<Database>` or `State<PgPool>`. The database keeps its own
-    /// time, so do not pause Tokio's. See [`servers`](crate::servers) for how the executable is found.
+    /// Handlers can take an `AnyTx`, a `Tx<Postgres>`, `State<Database>` or `State<PgPool>`. Do not pause Tokio's
+    /// time: [`advance`](TestApp::advance) skips ahead without that. See [`servers`](crate::servers) for how the executable is found.
     #[cfg(all(feature = "postgres", unix))]
     pub fn postgres(mut self, migrations: &[Migration]) -> Self {
         self.database = Some(DatabasePlan { engine: Engine::Postgres, migrations: migrations.to_vec() });
@@ -84,7 +84,8 @@ impl DatabasePlan {
     pub(super) async fn create(self, service: &str, skippable: Option<&str>) -> Option<TestDatabase> {
         assert!(
             !is_time_paused(),
-            "a test app with a database needs real time: remove `start_paused = true`, or every query times out"
+            "a test app with a database needs real time: remove `start_paused = true`, or every query times out; \
+             `advance` skips time without it"
         );
         let (url, home): (String, Box<dyn Any + Send + Sync>) = match self.engine {
             #[cfg(feature = "sqlite")]

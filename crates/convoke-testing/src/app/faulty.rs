@@ -64,8 +64,7 @@ struct FaultyWorld {
 impl FaultyNode {
     /// Starts the node and, beside it, the one of the test.
     pub(super) async fn start(first: App, make: Make, faults: Faults, stores: TestStores) -> TestApp {
-        let (place, plan) = (InProcess::new(), FaultPlan::new(faults));
-        place.bus().encode_always();
+        let (place, plan) = (TestApp::new_bus(), FaultPlan::new(faults));
         println!("faults from {}", how_to_repeat(plan.seed()));
         let ledger = Arc::new(Ledger::default());
         let (state, watched) = watch::channel(FaultyState::Away);

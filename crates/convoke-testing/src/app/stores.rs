@@ -29,6 +29,14 @@ impl TestStores {
         Self { stores: database.database.clone().into(), database: Some(Arc::new(database)) }
     }
 
+    pub(super) fn has_database(&self) -> bool {
+        #[cfg(feature = "_sql")]
+        if self.database.is_some() {
+            return true;
+        }
+        false
+    }
+
     /// Replaces the app's stores, and gives its handlers the database.
     pub(super) fn add_to(&self, app: App) -> App {
         #[cfg(feature = "_sql")]

@@ -15,17 +15,37 @@ const LOOK_AGAIN: Duration = Duration::from_millis(100);
 impl TestApp {
     /// Lets this much time pass, and then waits until the app has [settled](Self::settled).
     ///
-    /// Delayed jobs, schedules and timeouts of waits that fall due in that time run in order. Use it with
-    /// `#[tokio::test(start_paused = true)]`, or it takes real time.
+    /// Delayed jobs, schedules, retries and timeouts of waits that fall due in that time run in order. It takes no real time
+    /// with a database, or else with `#[tokio::test(start_paused = true)]`.
+    ///
+    /// If a handler keeps failing, this returns while the handler is still being retried. The time that
+    /// [`settled`](Self::settled) would wait then passes in addition, before and after.
     ///
     /// # Panics
-    /// The same as [`settled`](Self::settled).
+    /// The same as [`settled`](Self::settled), except for a handler that keeps failing.
     #[doc(alias = "sleep", alias = "time travel")]
     pub async fn advance(&self, time: Duration) {
-        self.settled().await; // so that work which was just enqueued starts its timers before the time passes
+        // So that work which was just enqueued starts its timers before the time passes.
+        self.settle_or_retry(Duration::ZERO).await;
         // Timers have a resolution of a millisecond, and are rounded up. One that is due at the very end is included.
-        sleep(time.saturating_add(TIMER_MARGIN)).await;
-        self.settled().await;
+        let time = time.saturating_add(TIMER_MARGIN);
+        if !self.stores.has_database() {
+            sleep(time).await;
+            return self.settle_or_retry(Duration::ZERO).await;
+        }
+        let clock = self.bus().clock();
+        let end = clock.skipped().saturating_add(time);
+        let left = || end.saturating_sub(clock.skipped());
+        while !left().is_zero() {
+            clock.skip(left());
+            self.settle_or_retry(left()).await;
+        }
+    }
+
+    async fn settle_or_retry(&self, extra: Duration) {
+        if let Err(unsettled) = self.settle(Duration::ZERO, extra).await {
+            assert!(unsettled.is_retrying, "{}", unsettled.text);
+        }
     }
 
     /// Runs a scheduled handler once, now, and waits until the app has [settled](Self::settled).

@@ -100,6 +100,9 @@ impl<H: Hooks> Transport for Hooked<dyn Transport, H> {
     fn prepare_groups<'a>(&'a self, plan: &'a convoke_core::backend::transport::GroupPlan) -> Call<'a, ()> {
         self.inner.prepare_groups(plan)
     }
+    fn test_clock(&self) -> Option<&Arc<convoke_core::in_process::TestClock>> {
+        self.inner.test_clock()
+    }
     fn event_retention(&self) -> Option<Duration> {
         self.inner.event_retention()
     }

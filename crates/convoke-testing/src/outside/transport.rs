@@ -174,6 +174,9 @@ impl Transport for OutsideTransport {
     ) -> BoxFuture<'a, Result<(), TransportError>> {
         self.inner.prepare_groups(plan)
     }
+    fn test_clock(&self) -> Option<&Arc<convoke_core::in_process::TestClock>> {
+        self.inner.test_clock()
+    }
     fn event_retention(&self) -> Option<Duration> {
         self.inner.event_retention()
     }

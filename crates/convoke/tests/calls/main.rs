@@ -2,6 +2,7 @@
 
 mod describe;
 mod errors;
+mod generated_handlers;
 mod headers;
 mod keyed_events;
 mod layers;

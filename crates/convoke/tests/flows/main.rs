@@ -25,6 +25,7 @@ mod shop;
 #[cfg(all(feature = "postgres", feature = "sqlite"))]
 mod sql_steps;
 mod steering;
+mod step_faults;
 mod steps;
 #[cfg(all(feature = "nats", feature = "redis"))]
 mod steps_on_servers;

@@ -8,7 +8,7 @@ use std::{
 use tokio::{sync::Notify, time::Instant};
 
 use super::failing::FailingMessage;
-use crate::base::clock;
+use crate::base::{clock, test_clock::TestClock};
 
 /// The circuit opens when this many messages have failed without a success. Fewer are only slowed by their own backoff.
 const OPENS_AT: u32 = 5;
@@ -27,6 +27,7 @@ const EVICTIONS_MAX: u32 = 5;
 
 #[derive(Debug, Default)]
 pub(super) struct CircuitState {
+    pub(super) test_clock: Option<Arc<TestClock>>,
     /// The reason for the pause, and its start.
     pub(super) paused: Option<(Arc<str>, Instant)>,
     /// The length of all earlier pauses.
@@ -83,16 +84,22 @@ struct FailureStreak {
 }
 
 impl CircuitState {
+    /// The current time, plus what a test has skipped.
+    pub(super) fn now(&self) -> Instant {
+        let now = Instant::now();
+        self.test_clock.as_ref().and_then(|clock| now.checked_add(clock.skipped())).unwrap_or(now)
+    }
+
     pub(super) fn set_paused(&mut self, reason: Option<Arc<str>>) {
-        let since = self.paused.take().map_or_else(Instant::now, |(_, since)| since);
+        let since = self.paused.take().map_or_else(|| self.now(), |(_, since)| since);
         match reason {
             Some(reason) => self.paused = Some((reason, since)),
-            None => self.paused_for += since.elapsed(),
+            None => self.paused_for += self.now() - since,
         }
     }
 
     pub(super) fn clock(&self) -> Instant {
-        self.paused.as_ref().map_or_else(Instant::now, |(_, since)| *since) - self.paused_for
+        self.paused.as_ref().map_or_else(|| self.now(), |(_, since)| *since) - self.paused_for
     }
 
     fn is_stopped(&self) -> bool {
@@ -180,8 +187,9 @@ impl CircuitState {
     /// A trial that did not reach the dependency does not delay the next one.
     pub(super) fn end_attempt(&mut self, has_called: bool) {
         self.running -= 1;
+        let now = self.now();
         if let (Phase::Open(next), false) = (&mut self.phase, has_called) {
-            *next = [Instant::now(); 2];
+            *next = [now; 2];
         }
     }
 
@@ -236,7 +244,7 @@ impl CircuitState {
             streak.messages = streak.messages.saturating_add(1);
         }
         if streak.messages >= OPENS_AT && !is_open {
-            self.phase = Phase::Open([Instant::now(); 2]);
+            self.phase = Phase::Open([self.now(); 2]);
         }
         false
     }

@@ -1,14 +1,10 @@
 //! One stored message on its way through its handler's circuit.
 use std::{
-    future::pending,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
-use tokio::{
-    sync::Notify,
-    time::{Instant, sleep_until},
-};
+use tokio::sync::Notify;
 use tracing::info;
 
 use super::{
@@ -17,7 +13,8 @@ use super::{
     state::{CircuitState, WaitingMessage},
 };
 use crate::{
-    backend::transport::Incoming, config::edition::ATTEMPTS_2027, runtime::dispatch::EndpointServer,
+    backend::transport::Incoming, base::test_clock::Timer, config::edition::ATTEMPTS_2027,
+    runtime::dispatch::EndpointServer,
 };
 
 /// The interval between the log lines about one outage of one handler.
@@ -50,6 +47,9 @@ pub(crate) enum Verdict {
 
 impl<'a> TrackedMessage<'a> {
     pub(crate) fn new(server: &'a EndpointServer, incoming: &'a Incoming) -> Self {
+        if let Some(clock) = server.node.transport.test_clock() {
+            server.endpoint.circuit.state.lock().test_clock.get_or_insert_with(|| clock.clone());
+        }
         Self { server, incoming, id: 0, started: 0, runs: 0, is_limited: false }
     }
 
@@ -93,18 +93,15 @@ impl<'a> TrackedMessage<'a> {
                 (self.incoming.position.map_or(0, |at| at.sequence), self.incoming.stored);
             let waiter = WaitingMessage { id, stage, runs: self.runs, position, stored, wake: wake.clone() };
             circuit.change(|state| state.waiters.push(waiter));
-            while let Err(again_at) = self.try_pass(stage) {
-                let time_has_come = async {
-                    match again_at {
-                        Some(at) => sleep_until(at).await,
-                        None => pending().await,
-                    }
-                };
+            while let Err(again_in) = self.try_pass(stage) {
+                let (clock, handler) =
+                    (self.server.node.transport.test_clock(), &*self.server.endpoint.info.title);
+                let timer = Timer::new(clock, again_in, Some(handler));
                 tokio::select! {
                     biased;
                     () = self.server.node.stopping() => return false,
                     () = wake.notified() => {}
-                    () = time_has_come => {}
+                    () = timer.wait() => {}
                 }
             }
         }
@@ -114,13 +111,14 @@ impl<'a> TrackedMessage<'a> {
         true
     }
 
-    /// Passes if it is this message's turn. Otherwise returns when to look again, if there is such a time.
-    fn try_pass(&mut self, stage: Stage) -> Result<(), Option<Instant>> {
-        let (circuit, id, now) = (self.circuit(), self.id, Instant::now());
+    /// Passes if it is this message's turn. Otherwise returns the time until the next look.
+    fn try_pass(&mut self, stage: Stage) -> Result<(), Duration> {
+        let (circuit, id) = (self.circuit(), self.id);
         let mut state = circuit.state.lock();
+        let now = state.now();
         match state.first(stage).filter(|first| first.id == id).and_then(|_| state.opens_at(stage, now)) {
             Some(at) if at <= now => self.is_limited = state.pass(id, stage, now),
-            again_at => return Err(again_at),
+            again_at => return Err(again_at.map_or(Duration::MAX, |at| at - now)),
         }
         drop(state);
         circuit.change(|_| {});

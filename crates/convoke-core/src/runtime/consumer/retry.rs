@@ -176,7 +176,7 @@ impl RetryLoop {
                 ControlFlow::Break(ended) => return ended,
             };
             Box::pin(spare_claim(work, record, &tracked, &mut reruns)).await;
-            Box::pin(node.pause(pause)).await;
+            Box::pin(node.backoff_pause(work.title(), pause)).await;
         }
         Box::pin(spare_claim(work, record, &tracked, &mut reruns)).await;
         RunsEnded::Stopping

@@ -39,7 +39,10 @@ impl ViewGaps {
     /// Warns from the first start on, because the node would otherwise work until the stream drops its first event.
     pub(crate) fn warn_of_expiry(&self, max_age: Duration) {
         if self.is_strict && !self.may_forget {
-            warn!(?max_age, "once the stream has dropped an event, a node with views no longer becomes ready; {REMEDY}");
+            warn!(
+                ?max_age,
+                "once the stream has dropped an event, a node with views no longer becomes ready; {REMEDY}"
+            );
         }
     }
 
