@@ -114,3 +114,26 @@ async fn a_node_on_nats_warns_if_its_plain_handlers_depend_on_the_host_name() {
     unnamed().function(object).start().await.unwrap().stop().await;
     assert_eq!(log.take("host name"), [""; 0], "no other process shares the in-process bus");
 }
+
+#[cfg(feature = "nats")]
+#[tokio::test]
+async fn in_the_edition_a_view_on_nats_warns_before_the_stream_drops_an_event() {
+    use convoke::nats::Transport;
+    use convoke_testing::servers::NatsServer;
+
+    #[handler(view)]
+    async fn list(_: Sold) -> Handled {
+        Ok(())
+    }
+
+    let Some(server) = NatsServer::start_or_skip("a view that will forget").await else { return };
+    let log = Log::new();
+    let warnings = async |app: App| {
+        let app = app.function(list).transport(Transport::connect(&server.url()).await.unwrap());
+        app.start().await.unwrap().stop().await;
+        log.take("once the stream")
+    };
+    assert_one_with(&warnings(app().edition(2027)).await, &["views_may_forget"]);
+    assert_eq!(warnings(app().edition(2027).views_may_forget()).await, [""; 0]);
+    assert_eq!(warnings(app()).await, [""; 0]);
+}
