@@ -7,6 +7,7 @@ mod group;
 mod jobs;
 mod messages;
 mod migrate;
+mod pause;
 mod projection;
 mod store;
 
@@ -24,6 +25,7 @@ pub(crate) use group::GroupCommand;
 pub(crate) use jobs::{EnqueueFlags, JobFlags, JobListFlags, JobsCommand, ScheduleCommand};
 pub use messages::{MessageFlags, TIMEOUT_MAX, TailFlags};
 pub(crate) use migrate::MigrateFlags;
+pub(crate) use pause::{PauseFlags, ResumeFlags};
 pub(crate) use projection::{ProjectionCommand, ProjectionFlags};
 pub(crate) use store::StoreCommand;
 

@@ -9,6 +9,7 @@
 //! | `convoke way`, `history` | shows a message's history: [`way::MessageWay`] |
 //! | `convoke dead` | lists, replays and drops dead letters: [`dead::DeadLetterDesk`] |
 //! | `convoke jobs`, `enqueue`, `schedule` | inspects, cancels and starts jobs through a node: [`convoke_core::report::JobAdmin`] |
+//! | `convoke pause`, `resume` | pauses and resumes handlers through a node: [`convoke_core::report::PauseAdmin`] |
 //! | `convoke prune` | removes the consumers of nodes that are gone: [`prune::remove_gone_nodes`] |
 //! | `convoke group` | shows and rewinds consumer groups: [`convoke_nats::ConsumerGroups`] |
 //! | `convoke projection` | lists and repairs projections: [`convoke_core::backend::projection::ProjectionAdmin`] |
@@ -97,6 +98,8 @@ async fn perform_extra(
         ExtraCommand::Enqueue(flags) => jobs::enqueue(flags, settings, printer).await,
         ExtraCommand::Jobs { command } => jobs::run(command, settings, printer).await,
         ExtraCommand::Migrate(flags) => migrate::run(flags, settings, printer).await,
+        ExtraCommand::Pause(flags) => jobs::pauses::pause(flags, settings, printer).await,
+        ExtraCommand::Resume(flags) => jobs::pauses::resume(flags, settings, printer).await,
         ExtraCommand::Projection { command } => projection::run(command, settings, printer).await,
         ExtraCommand::Store { command } => store::run(command, settings, printer).await,
         ExtraCommand::Schedule { command } => jobs::run_schedule(command, settings, printer).await,

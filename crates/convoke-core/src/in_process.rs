@@ -29,9 +29,9 @@ use crate::{
         parking::ParkingStore,
         report::{Backlogs, NodeAnswer, NodeInspector, NodeQuestion},
         transport::{
-            Cancellation, Capability, Consume, ConsumeSpec, DelayedPage, EventRange, EventReader, Incoming,
-            LeaveReport, NodeIdentity, Outgoing, Receipt, Response, Serve, ServeSpec, Settled, Transport,
-            TransportError, TransportErrorKind, TransportHealth,
+            BrokerPauses, Cancellation, Capability, Consume, ConsumeSpec, DelayedPage, EventRange,
+            EventReader, Incoming, LeaveReport, NodeIdentity, Outgoing, Receipt, Response, Serve, ServeSpec,
+            Settled, Transport, TransportError, TransportErrorKind, TransportHealth,
         },
     },
     base::sync::Mutex,
@@ -318,6 +318,14 @@ impl Transport for InProcess {
 
     fn dead_letters(&self) -> Option<Arc<dyn DeadLetters>> {
         Some(self.bus().letters())
+    }
+
+    fn pauses(&self) -> Option<BrokerPauses> {
+        let new = || BrokerPauses {
+            changes: Some(tokio::sync::watch::Sender::default()),
+            ..BrokerPauses::new(InProcessStores::default())
+        };
+        Some(self.bus.pauses.get_or_init(new).clone())
     }
 
     fn parking(&self) -> Option<Arc<dyn ParkingStore>> {

@@ -1,11 +1,11 @@
 mod jobs;
 mod joining;
 pub(crate) mod node_id;
-mod pairing;
 mod provision;
 mod reading;
 mod republishing;
 mod requests;
+mod service_record;
 pub(crate) mod supervisor;
 
 use std::{
@@ -24,9 +24,9 @@ use convoke_core::{
         pairing::BrokerPairing,
         sync::Mutex,
         transport::{
-            Cancellation, Capability, Consume, ConsumeSpec, DelayedPage, EventRange, EventReader,
-            LeaveReport, NodeIdentity, Outgoing, Receipt, Response, Serve, ServeSpec, TransportError,
-            TransportErrorKind, TransportHealth,
+            BrokerPauses, Cancellation, Capability, Consume, ConsumeSpec, DelayedPage, EventRange,
+            EventReader, LeaveReport, NodeIdentity, Outgoing, Receipt, Response, Serve, ServeSpec,
+            TransportError, TransportErrorKind, TransportHealth,
         },
     },
     codec::Codec,
@@ -55,7 +55,7 @@ use crate::{
     server::ServerAccess,
     stores::WeakStores,
     stores::{Stores, StoresConfig},
-    transport::{pairing::PairingRecord, supervisor::TransportSupervisor},
+    transport::{service_record::ServiceRecord, supervisor::TransportSupervisor},
     wire,
 };
 
@@ -436,8 +436,13 @@ impl convoke_core::backend::transport::Transport for Transport {
     }
     fn pairing(&self, namespace: &str, service: &str) -> Option<BrokerPairing> {
         let names = NodeSubjects::of_service(namespace, service).ok()?;
-        let record = PairingRecord::new(&self.server, &names, self.names.get().is_some());
+        let record =
+            ServiceRecord::new(&self.server, &names, names.pairing_record(), self.names.get().is_some());
         Some(BrokerPairing::new(record, self.config.profile))
+    }
+    fn pauses(&self) -> Option<BrokerPauses> {
+        let names = self.names.get()?;
+        Some(BrokerPauses::new(ServiceRecord::new(&self.server, names, names.pause_record(), true)))
     }
     fn event_retention(&self) -> Option<Duration> {
         Some(self.server.limits.event_age(&self.config))

@@ -2,8 +2,8 @@
 use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use super::{
-    BulkFlags, Cli, DeadCommand, EnqueueFlags, Global, GroupCommand, JobsCommand, MigrateFlags,
-    ProjectionCommand, Run, ScheduleCommand, StoreCommand,
+    BulkFlags, Cli, DeadCommand, EnqueueFlags, Global, GroupCommand, JobsCommand, MigrateFlags, PauseFlags,
+    ProjectionCommand, ResumeFlags, Run, ScheduleCommand, StoreCommand,
 };
 
 /// The id of `dead replay --on`.
@@ -47,6 +47,12 @@ pub(crate) enum ExtraCommand {
     ///
     /// If it is interrupted, run it again. It removes the old form of the data only when the new form is complete.
     Migrate(MigrateFlags),
+    /// Pauses a handler on all nodes of its service, until it is resumed.
+    ///
+    /// Events and jobs wait in order, and sent commands fail as unavailable. The pause survives restarts and deployments.
+    Pause(PauseFlags),
+    /// Ends the pause of a handler.
+    Resume(ResumeFlags),
     /// Lists a service's projections, and moves a stopped one on. Needs only the service's database.
     Projection {
         /// What to do with them.

@@ -15,6 +15,8 @@ use crate::{
 
 /// The default time to wait for a node's reply.
 const REPLY_WITHIN: Duration = Duration::from_secs(15);
+/// The start of a node's reply to a request that its release does not have.
+const NOT_UNDERSTOOD: &str = "the node does not understand";
 
 /// What a node must have to be asked.
 #[derive(Debug, Clone, Copy)]
@@ -32,7 +34,9 @@ pub(super) enum Wanted<'a> {
 #[derive(Debug)]
 pub(super) struct JobDesk {
     client: NamespaceClient,
-    nodes: Vec<String>,
+    /// The service of the first node.
+    service: Option<String>,
+    pub(super) nodes: Vec<String>,
 }
 
 impl JobDesk {
@@ -64,7 +68,11 @@ impl JobDesk {
                     Vec::from_iter(services).join(", ")
                 )))
             }
-            _ => Ok(Self { client, nodes: able.into_iter().map(|report| report.node.clone()).collect() }),
+            _ => Ok(Self {
+                client,
+                service: services.first().map(ToString::to_string),
+                nodes: able.into_iter().map(|report| report.node.clone()).collect(),
+            }),
         }
     }
 
@@ -85,6 +93,35 @@ impl JobDesk {
              earlier release of Convoke",
             self.nodes.join(", ")
         )))
+    }
+
+    /// Sends a request that is safe to repeat to one node after another, until one accepts it. During a deployment, some
+    /// nodes may lack a handler or not know the request.
+    pub(super) async fn ask_each(&self, request: &JobRequest) -> Result<JobReply, CommandFailure> {
+        let (deadline, mut refusal) = (Instant::now() + REPLY_WITHIN, None);
+        for node in &self.nodes {
+            match self.client.ask_about_jobs(node, request, deadline).await? {
+                Some(Ok(reply)) => return Ok(reply),
+                Some(Err(error)) if error.kind() == JobAdminErrorKind::Unavailable => {
+                    return Err(refused(&error));
+                }
+                Some(Err(error)) if !error.to_string().starts_with(NOT_UNDERSTOOD) => {
+                    refusal = refusal.or(Some(error))
+                }
+                _ => {}
+            }
+        }
+        let text = format!(
+            "none of the nodes {} accepts this request, so nothing was changed; they are stopping, or run an earlier \
+             release of Convoke",
+            self.nodes.join(", ")
+        );
+        Err(refusal.map_or_else(|| CommandFailure::failed(text), |error| refused(&error)))
+    }
+
+    /// Collects the reports of the service's nodes again.
+    pub(super) async fn reports(&self) -> Result<Vec<NodeReport>, CommandFailure> {
+        Ok(nodes::look(&self.client, self.service.as_deref()).await?.1)
     }
 }
 

@@ -23,3 +23,9 @@ pub(crate) fn millis(duration: Duration) -> u64 {
 pub(crate) fn unix_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, millis)
 }
+
+/// Writes a time to the second, such as `2026-12-27T09:14:02Z`. Such texts sort by time.
+pub(crate) fn timestamp_text(unix_ms: u64) -> String {
+    let time = i64::try_from(unix_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    time.unwrap_or_default().strftime("%FT%TZ").to_string()
+}

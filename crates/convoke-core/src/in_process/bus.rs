@@ -27,7 +27,7 @@ use crate::{
     backend::{
         report::NodeInspector,
         transport::{
-            Cancellation, LeaveReport, NodeIdentity, Outgoing, Receipt, Serve, TransportError,
+            BrokerPauses, Cancellation, LeaveReport, NodeIdentity, Outgoing, Receipt, Serve, TransportError,
             TransportErrorKind,
         },
     },
@@ -60,6 +60,7 @@ pub(super) struct BusHub {
     /// The cursors of durable consumers, kept while their node is away.
     pub(super) cursors: Mutex<HashMap<String, DurableCursor>>,
     pub(super) letters: BusDeadLetters,
+    pub(super) pauses: OnceLock<BrokerPauses>,
     requests: Mutex<VecDeque<(&'static str, Payload)>>,
     readers: Mutex<Vec<Weak<ReaderProgress>>>,
     reader_ids: AtomicU64,

@@ -2,12 +2,14 @@
 //!
 //! It needs no telemetry setup. [`Mediator::node_reports`](crate::Mediator::node_reports) and
 //! [`Mediator::runs_of`](crate::Mediator::runs_of) query all nodes of a service.
-//! [`Mediator::jobs`](crate::Mediator::jobs) lists its waiting workflows.
+//! [`Mediator::jobs`](crate::Mediator::jobs) lists its waiting workflows, and
+//! [`Mediator::pauses`](crate::Mediator::pauses) pauses its handlers.
 
 mod admin;
 mod answering;
 mod asking;
 mod metrics;
+mod pauses;
 
 pub use crate::backend::report::{
     Backlog, Backlogs, DurationCounts, HandlerReport, MessageChain, MessageRun, NodeAnswer, NodeInspector,
@@ -18,5 +20,6 @@ pub use admin::{
     WorkflowPage,
 };
 pub use asking::GATHER_FOR;
+pub use pauses::{HandlerPause, PauseAdmin};
 
 pub(crate) use metrics::register_metrics;

@@ -247,6 +247,10 @@ impl NodeSubjects {
     pub(crate) fn pairing_record(&self) -> String {
         format!("$KV.{}.{}__store", self.nodes_bucket(), self.service)
     }
+    /// The record of the service's paused handlers.
+    pub(crate) fn pause_record(&self) -> String {
+        format!("$KV.{}.{}__pauses", self.nodes_bucket(), self.service)
+    }
     /// The inbox prefix of the service's nodes, so that a user may read the answers of one service alone.
     pub(crate) fn inbox_prefix(&self) -> String {
         format!("_INBOX.{}.{}", self.namespace, self.service)

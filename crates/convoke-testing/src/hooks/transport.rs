@@ -8,9 +8,9 @@ use convoke_core::{
     backend::{
         pairing::BrokerPairing,
         transport::{
-            Cancellation, Capability, Consume, ConsumeSpec, DelayedPage, EventRange, EventReader,
-            LeaveReport, NodeIdentity, Outgoing, ParkingStore, Receipt, Response, Serve, ServeSpec,
-            Transport, TransportError, TransportHealth,
+            BrokerPauses, Cancellation, Capability, Consume, ConsumeSpec, DelayedPage, EventRange,
+            EventReader, LeaveReport, NodeIdentity, Outgoing, ParkingStore, Receipt, Response, Serve,
+            ServeSpec, Transport, TransportError, TransportHealth,
         },
     },
     dead_letter::{DeadLetter, DeadLetters},
@@ -64,6 +64,9 @@ impl<H: Hooks> Transport for Hooked<dyn Transport, H> {
     }
     fn pairing(&self, namespace: &str, service: &str) -> Option<BrokerPairing> {
         self.inner.pairing(namespace, service)
+    }
+    fn pauses(&self) -> Option<BrokerPauses> {
+        self.inner.pauses()
     }
     fn request_node<'a>(&'a self, node: &'a str, message: Outgoing, deadline: Instant) -> Call<'a, Response> {
         self.inner.request_node(node, message, deadline)

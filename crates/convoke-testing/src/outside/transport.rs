@@ -9,9 +9,9 @@ use convoke_core::{
     backend::{
         pairing::BrokerPairing,
         transport::{
-            Cancellation, Capability, Consume, ConsumeSpec, DelayedPage, EventRange, EventReader,
-            LeaveReport, NodeIdentity, Outgoing, ParkingStore, Receipt, Response, Serve, ServeSpec,
-            Subscription, Transport, TransportError, TransportHealth,
+            BrokerPauses, Cancellation, Capability, Consume, ConsumeSpec, DelayedPage, EventRange,
+            EventReader, LeaveReport, NodeIdentity, Outgoing, ParkingStore, Receipt, Response, Serve,
+            ServeSpec, Subscription, Transport, TransportError, TransportHealth,
         },
     },
     dead_letter::{DeadLetter, DeadLetters},
@@ -117,6 +117,9 @@ impl Transport for OutsideTransport {
     }
     fn pairing(&self, namespace: &str, service: &str) -> Option<BrokerPairing> {
         self.inner.pairing(namespace, service)
+    }
+    fn pauses(&self) -> Option<BrokerPauses> {
+        self.inner.pauses()
     }
     fn request_node<'a>(
         &'a self,

@@ -1,5 +1,6 @@
 //! The gauges that are read from a node: the load of its handlers, and its health.
 mod backlog;
+mod held;
 mod projections;
 
 use std::{
@@ -72,6 +73,7 @@ pub(crate) fn register_metrics(node: &Arc<NodeInner>) {
         |lag| lag.set_aside as f64,
     );
     backlog::register(node);
+    held::register(node, &last_health);
     projections::register(node);
     tokio::spawn(ask(Arc::downgrade(node), last_health));
 }

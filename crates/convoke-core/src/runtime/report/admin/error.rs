@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::workflow::{JobError, JobErrorKind};
 
-/// An operation of [`JobAdmin`](super::JobAdmin) failed.
+/// An operation of [`JobAdmin`](super::JobAdmin) or [`PauseAdmin`](crate::report::PauseAdmin) failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobAdminError {
     kind: JobAdminErrorKind,
@@ -16,7 +16,7 @@ pub struct JobAdminError {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum JobAdminErrorKind {
-    /// The node has no handler for the command, or no such schedule.
+    /// The node has no such handler or schedule.
     NoHandler,
     /// The job has not started yet, or its record has expired.
     UnknownJob,
@@ -32,7 +32,7 @@ pub enum JobAdminErrorKind {
 }
 
 impl JobAdminError {
-    pub(super) fn new(kind: JobAdminErrorKind, text: impl Into<String>) -> Self {
+    pub(crate) fn new(kind: JobAdminErrorKind, text: impl Into<String>) -> Self {
         Self { kind, text: text.into() }
     }
 

@@ -7,8 +7,9 @@ use tracing::info;
 use uuid::Uuid;
 
 use super::{JobAdmin, JobAdminError, JobAdminErrorKind, JobReport, WorkflowPage};
+use crate::runtime::report::pauses::HandlerPause;
 
-/// A request about jobs for one node. It travels as JSON.
+/// A request about jobs or pauses for one node. It travels as JSON.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -45,6 +46,20 @@ pub enum JobRequest {
         /// The ID of the tick.
         id: Uuid,
     },
+    /// Calls [`PauseAdmin::pause`](crate::report::PauseAdmin::pause).
+    Pause {
+        /// The name of the handler.
+        handler: String,
+        /// The operator's reason.
+        reason: String,
+    },
+    /// Calls [`PauseAdmin::resume`](crate::report::PauseAdmin::resume).
+    Resume {
+        /// The name of the handler.
+        handler: String,
+    },
+    /// Calls [`PauseAdmin::list`](crate::report::PauseAdmin::list).
+    ListPauses,
 }
 
 /// A command to enqueue.
@@ -81,6 +96,8 @@ pub enum JobReply {
         /// The wire name of the stored job.
         command: String,
     },
+    /// The pauses that `Pause` has stored, `Resume` has ended, or `ListPauses` has found.
+    Pauses(Vec<HandlerPause>),
 }
 
 impl NewJob {
@@ -127,6 +144,13 @@ impl JobAdmin {
                 info!(handler, %id, "a schedule was run by an operator");
                 Ok(JobReply::Stored { command: command.to_owned() })
             }
+            JobRequest::Pause { handler, reason } => {
+                Ok(JobReply::Pauses(vec![self.mediator.pauses().pause(&handler, &reason).await?]))
+            }
+            JobRequest::Resume { handler } => {
+                Ok(JobReply::Pauses(Vec::from_iter(self.mediator.pauses().resume(&handler).await?)))
+            }
+            JobRequest::ListPauses => self.mediator.pauses().list().await.map(JobReply::Pauses),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The record in `<NS>_NODES` that names a service's store.
+//! A record that a service keeps in `<NS>_NODES`: its pairing, or its pauses.
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,7 +19,7 @@ use crate::{
 const STORED_MAX: Duration = Duration::from_secs(2);
 
 /// Holds one service's record, whatever the scope.
-pub(super) struct PairingRecord {
+pub(super) struct ServiceRecord {
     server: ServerAccess,
     records: NodeRecords,
     subject: String,
@@ -27,10 +27,15 @@ pub(super) struct PairingRecord {
     is_of_node: bool,
 }
 
-impl PairingRecord {
-    pub(super) fn new(server: &ServerAccess, names: &NodeSubjects, is_of_node: bool) -> Self {
+impl ServiceRecord {
+    pub(super) fn new(
+        server: &ServerAccess,
+        names: &NodeSubjects,
+        subject: String,
+        is_of_node: bool,
+    ) -> Self {
         let records = NodeRecords::new(&server.link, &server.requests, &names.nodes_bucket());
-        Self { server: server.clone(), records, subject: names.pairing_record(), is_of_node }
+        Self { server: server.clone(), records, subject, is_of_node }
     }
 
     /// A deleted record leaves an empty one behind.
@@ -47,7 +52,7 @@ impl PairingRecord {
             } else {
                 "; if this NATS is new, start a node once to create its streams"
             };
-            StoreError::unavailable(format!("failed to read the pairing in NATS ({error}){fix}"))
+            StoreError::unavailable(format!("failed to read the service's record in NATS ({error}){fix}"))
         })?;
         Ok(latest.unwrap_or(NodeRecord { revision: 0, content: Bytes::new() }))
     }
@@ -58,7 +63,7 @@ impl PairingRecord {
     }
 }
 
-impl InboxStore for PairingRecord {
+impl InboxStore for ServiceRecord {
     fn load<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<Option<(Bytes, u64)>, StoreError>> {
         Box::pin(async {
             let NodeRecord { revision, content } = self.latest().await?;
