@@ -236,3 +236,41 @@ tests:
               summary: "node1 is rejecting messages: overloaded"
               action: "Check /health on node1."
               runbook: docs/operations/alerts.md#noderefuseswork
+
+  - name: one handler is in an outage, one is paused until its backlog nears expiry, and one is healthy
+    interval: 1m
+    input_series:
+      - { series: 'convoke_handler_failing_seconds{job="orders",node="node1",handler="Mailer::tell"}', values: "0+60x90" }
+      - { series: 'convoke_handler_failing_seconds{job="orders",node="node1",handler="Orders::place"}', values: "0x90" }
+      - { series: 'convoke_backlog{job="orders",node="node1",handler="Mailer::tell",message="orders.placed.v1"}', values: "40x90" }
+      - { series: 'convoke_handler_paused_seconds{job="orders",node="node1",handler="Books::enter"}', values: "0+60x90" }
+      - { series: 'convoke_handler_paused_seconds{job="orders",node="node1",handler="Orders::place"}', values: "0x90" }
+      - { series: 'convoke_handler_expiring{job="orders",node="node1",handler="Books::enter"}', values: "0x80 1x10" }
+    alert_rule_test:
+      - { alertname: HandlerOutage, eval_time: 2m }
+      - alertname: HandlerOutage
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: orders, handler: "Mailer::tell" }
+            exp_annotations:
+              summary: "Mailer::tell has been failing for 5m 0s, and 40 messages are waiting"
+              action: "Repair the system that the handler calls. The log lines with handler=Mailer::tell have the error."
+              runbook: docs/operations/alerts.md#handleroutage
+      - { alertname: HandlerPaused, eval_time: 60m }
+      - alertname: HandlerPaused
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: orders, handler: "Books::enter" }
+            exp_annotations:
+              summary: "Books::enter has been paused for 1h 10m 0s"
+              action: "convoke pause --list --service orders"
+              runbook: docs/operations/alerts.md#handlerpaused
+      - { alertname: BacklogExpiring, eval_time: 70m }
+      - alertname: BacklogExpiring
+        eval_time: 85m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: orders, handler: "Books::enter" }
+            exp_annotations:
+              summary: "Messages that wait for Books::enter will soon expire"
+              action: "Resume the handler, or end its outage."
+              runbook: docs/operations/alerts.md#backlogexpiring

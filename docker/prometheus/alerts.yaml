@@ -52,6 +52,34 @@ groups:
           action: "Read the errors in the log lines that have handler={{ $labels.handler }}."
           runbook: docs/operations/alerts.md#handlerfails
 
+      - alert: HandlerOutage
+        expr: max by (job, handler) (convoke_handler_failing_seconds) > 120
+        labels: { severity: critical }
+        annotations:
+          summary: >-
+            {{ $labels.handler }} has been failing for {{ $value | humanizeDuration }}
+            {{- with printf "max(convoke_backlog{job=%q,handler=%q})" $labels.job $labels.handler | query }}, and {{ . | first | value }} messages are waiting{{ end }}
+          action: "Repair the system that the handler calls. The log lines with handler={{ $labels.handler }} have the error."
+          runbook: docs/operations/alerts.md#handleroutage
+
+      - alert: HandlerPaused
+        expr: max by (job, handler) (convoke_handler_paused_seconds) > 3600
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            {{ $labels.handler }} has been paused for {{ $value | humanizeDuration }}
+            {{- with printf "max(convoke_backlog{job=%q,handler=%q})" $labels.job $labels.handler | query }}, and {{ . | first | value }} messages are waiting{{ end }}
+          action: "convoke pause --list --service {{ $labels.job }}"
+          runbook: docs/operations/alerts.md#handlerpaused
+
+      - alert: BacklogExpiring
+        expr: max by (job, handler) (convoke_handler_expiring) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "Messages that wait for {{ $labels.handler }} will soon expire"
+          action: "Resume the handler, or end its outage."
+          runbook: docs/operations/alerts.md#backlogexpiring
+
       - alert: MessagesLate
         # `for` is longer than the 5-minute average, so a node that catches up after a restart does not fire the alert.
         expr: |

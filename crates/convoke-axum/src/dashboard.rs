@@ -1,12 +1,14 @@
 //! One page that shows a whole service.
 mod figures;
 mod flow;
+mod held;
 mod hidden;
 mod history;
 mod letter_summary;
 mod letters;
 mod live;
 mod names;
+mod pauses;
 mod projections;
 mod status;
 mod update;
@@ -65,7 +67,7 @@ pub fn dashboard() -> Dashboard {
 
 impl Dashboard {
     /// Allows holders of these tokens to view, replay and drop dead letters, to see the keys of waiting workflows and
-    /// cancel them, and to see the errors of projections. Each use is logged.
+    /// cancel them, to pause and resume handlers, and to see the errors of projections. Each use is logged.
     pub fn allow(mut self, tokens: Bearer) -> Self {
         self.bearer = Some(tokens);
         self
@@ -89,7 +91,8 @@ where
         let mut router =
             files().merge(live::routes(&feed)).merge(way::routes()).merge(workflows::public_routes());
         if let Some(bearer) = bearer {
-            let guarded = letters::routes(feed, hidden).merge(workflows::token_routes());
+            let guarded =
+                letters::routes(feed, hidden).merge(workflows::token_routes()).merge(pauses::token_routes());
             router = router.merge(guarded.merge(projections::token_routes()).route_layer(bearer));
         }
         router
@@ -109,6 +112,7 @@ fn files<S: Clone + Send + Sync + 'static>() -> Router<S> {
         .route("/dashboard/letters.js", file(script, include_str!("dashboard/page/letters.js")))
         .route("/dashboard/workflows.js", file(script, include_str!("dashboard/page/workflows.js")))
         .route("/dashboard/projections.js", file(script, include_str!("dashboard/page/projections.js")))
+        .route("/dashboard/pauses.js", file(script, include_str!("dashboard/page/pauses.js")))
         .route("/dashboard/token.js", file(script, include_str!("dashboard/page/token.js")))
         .route("/dashboard/pictures.js", file(script, include_str!("dashboard/page/pictures.js")))
         .route("/dashboard/preact.js", file(script, include_str!("dashboard/page/preact.js")))

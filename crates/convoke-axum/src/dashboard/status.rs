@@ -6,6 +6,7 @@ use tokio::time::Instant;
 
 use super::{
     figures::{HandlerFigures, NodeHistories},
+    held::HeldHandler,
     letter_summary::DeadLetterSummary,
     names::named,
 };
@@ -31,6 +32,9 @@ impl ServiceStatus {
         // Before the silent nodes: without its broker, this node hears no other one.
         let mut found = troubles(nodes, true);
         found.extend(missing(nodes, now));
+        let held = HeldHandler::all(nodes, handlers, now);
+        found.extend(held.iter().filter(|one| one.is_expiring).map(expiring));
+        found.extend(held.iter().filter_map(outage));
         found.extend(match letters {
             Some(Ok(letters)) => waiting_letters(letters, can_replay),
             None => None,
@@ -40,8 +44,9 @@ impl ServiceStatus {
             )),
         });
         found.extend(troubled_projections(nodes)); // it explains the failures of its handlers
-        found.extend(failing(nodes, handlers));
+        found.extend(failing(nodes, handlers, &held));
         found.extend(troubles(nodes, false));
+        found.extend(held.iter().filter_map(pause));
         found.extend(stopping(nodes));
         let mut found = found.into_iter();
         let Some(mut first) = found.next() else {
@@ -87,7 +92,7 @@ fn missing(nodes: &NodeHistories, now: Instant) -> Vec<ServiceStatus> {
 fn troubles(nodes: &NodeHistories, needed: bool) -> Vec<ServiceStatus> {
     let is_wanted = |problem: &NodeProblem| {
         problem.needed == needed
-            && !matches!(problem.kind(), ProblemKind::Handler(_) | ProblemKind::Projection(_))
+            && matches!(problem.kind(), ProblemKind::Dependency(_) | ProblemKind::StreamGap)
     };
     let told = problems(nodes, is_wanted).into_iter().map(|(dependency, (kind, on))| {
         let who = named("nodes", on.iter().copied());
@@ -118,19 +123,53 @@ fn troubled_projections(nodes: &NodeHistories) -> impl Iterator<Item = ServiceSt
     })
 }
 
-/// The handlers that failed in the last minute, and those of which a node's health tells, unless their dead letters do already.
-fn failing(nodes: &NodeHistories, handlers: &[HandlerFigures]) -> Option<ServiceStatus> {
+/// The handlers that failed in the last minute, and those of which a node's health tells, unless their dead letters or
+/// outages do already.
+fn failing(
+    nodes: &NodeHistories,
+    handlers: &[HandlerFigures],
+    held: &[HeldHandler],
+) -> Option<ServiceStatus> {
     let of_health =
         nodes.values().flat_map(|node| &node.report.problems).filter_map(|problem| match problem.kind() {
             ProblemKind::Handler(handler) => Some(handler),
             _ => None,
         });
     let lately = handlers.iter().filter(|one| one.failed > 0).map(|one| &*one.handler);
-    let told: BTreeSet<_> = handlers.iter().filter(|one| one.dead > 0).map(|one| &*one.handler).collect();
+    let mut told: BTreeSet<_> = handlers.iter().filter(|one| one.dead > 0).map(|one| &*one.handler).collect();
+    told.extend(held.iter().filter(|one| one.failing_since.is_some()).map(|one| &*one.handler));
     let failing: BTreeSet<_> = of_health.chain(lately).filter(|handler| !told.contains(handler)).collect();
     let text = format!("{} failed recently.", named("handlers", failing.iter().copied()));
     let advice = "Check the logs for the cause. A handler is listed until it recovers. A view that missed an event is listed until its node restarts.";
     (!failing.is_empty()).then(|| ServiceStatus::new(text, advice))
+}
+
+fn expiring(one: &HeldHandler) -> ServiceStatus {
+    ServiceStatus::new(
+        format!("Messages for {} will soon expire.", one.handler),
+        "Resume the handler or fix its dependency now.",
+    )
+}
+
+fn outage(one: &HeldHandler) -> Option<ServiceStatus> {
+    let text = format!("{} is failing.", one.handler);
+    Some(ServiceStatus::new(
+        text,
+        format!("{} Check the logs for the cause.", waiting(one, one.failing_since.as_ref()?)),
+    ))
+}
+
+fn pause(one: &HeldHandler) -> Option<ServiceStatus> {
+    let text = format!("{} is paused.", one.handler);
+    Some(ServiceStatus::new(
+        text,
+        format!("{} Resume it when you are ready.", waiting(one, one.paused_since.as_ref()?)),
+    ))
+}
+
+fn waiting(one: &HeldHandler, since: &str) -> String {
+    let count = one.waiting.map(|count| format!(", and its backlog is {count}")).unwrap_or_default();
+    format!("Its messages have been held back since {since}{count}.")
 }
 
 /// The wanted problems by the name of their dependency, each with its kind and its nodes.
@@ -266,6 +305,25 @@ mod tests {
     fn a_health_check_is_not_mistaken_for_a_handler_because_of_its_name() {
         let seen = nodes(&[("a", &["handler pool"], &[])]);
         check(&seen, WELL, Duration::ZERO, "a is waiting for handler pool.", "");
+    }
+
+    #[test]
+    fn an_outage_is_told_from_its_earliest_start_and_before_a_pause() {
+        let (early, late) =
+            ("outage of bill since 2026-03-01T09:00:00Z", "outage of bill since 2026-03-01T09:05:00Z");
+        let paused = "pause of Mails::tell since 2026-02-01T00:00:00Z";
+        let seen = nodes(&[("a", &[], &["handler bill", late, paused]), ("b", &[], &[early])]);
+        check(&seen, WELL, Duration::ZERO, "bill is failing.", "Mails::tell is paused.");
+        let status = ServiceStatus::of(&seen, &[], Some(&Ok(WELL)), true, Instant::now());
+        assert!(status.advice.is_some_and(|advice| advice.contains("since 2026-03-01T09:00:00Z")));
+        let seen = nodes(&[("a", &[], &[paused, "expiring backlog of Mails::tell"])]);
+        check(
+            &seen,
+            WELL,
+            Duration::ZERO,
+            "Messages for Mails::tell will soon expire.",
+            "Mails::tell is paused.",
+        );
     }
 
     #[test]

@@ -8,6 +8,7 @@ use uuid::Uuid;
 use super::{
     figures::{HandlerFigures, NodeHistories, ServiceFigures},
     flow::TrafficFlow,
+    held::HeldHandler,
     letter_summary::{DeadLetterGroup, DeadLetterSummary},
     projections::ProjectionFigures,
     status::ServiceStatus,
@@ -38,6 +39,7 @@ struct SharedPart {
     can_replay: bool,
     status: ServiceStatus,
     figures: ServiceFigures,
+    held: Vec<HeldHandler>,
     letters: Vec<DeadLetterGroup>,
     /// `None` if the store does not respond.
     projections: Option<Vec<ProjectionFigures>>,
@@ -78,6 +80,7 @@ impl ServiceUpdate {
             can_replay,
             status: ServiceStatus::of(nodes, &handlers, letters, can_replay, now),
             figures,
+            held: HeldHandler::all(nodes, &handlers, now),
             letters: groups.into_iter().take(GROUPS_MAX).collect(),
             projections,
             flow: TrafficFlow::of(nodes, now),

@@ -85,13 +85,13 @@ async fn page(mediator: &Mediator, after: u64) -> Result<WorkflowPage, ProblemDe
     mediator.jobs().waiting(None, after, PAGE).await.map_err(|error| problem(&error))
 }
 
-fn problem(error: &JobAdminError) -> ProblemDetails {
+pub(super) fn problem(error: &JobAdminError) -> ProblemDetails {
     let status = match error.kind() {
         JobAdminErrorKind::NoHandler | JobAdminErrorKind::UnknownJob => StatusCode::NOT_FOUND,
         JobAdminErrorKind::Finished => StatusCode::CONFLICT,
         JobAdminErrorKind::Invalid => StatusCode::BAD_REQUEST,
         _ => {
-            warn!(%error, "failed to list or cancel workflows");
+            warn!(%error, "an action of the dashboard failed");
             let detail = "failed to reach the broker or the stores; check the node's log and try again";
             return ProblemDetails::new(StatusCode::SERVICE_UNAVAILABLE, detail).retry_after(1);
         }

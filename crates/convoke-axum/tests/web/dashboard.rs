@@ -4,6 +4,7 @@
 mod backlog;
 #[cfg(unix)]
 mod page;
+mod pauses;
 mod projections;
 mod routes;
 mod shop;

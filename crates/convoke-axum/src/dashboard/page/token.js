@@ -3,7 +3,7 @@ const $ = id => document.getElementById(id);
 let token;
 
 /** Opens a dialog, and resolves to whether it was answered with yes. */
-const asked = dialog => new Promise(told => {
+export const asked = dialog => new Promise(told => {
   dialog.returnValue = "no";
   dialog.querySelector("[type=button]").onclick = () => dialog.close(); // no submit button, or Enter would press it
   dialog.onclose = () => told(dialog.returnValue === "yes");

@@ -167,6 +167,41 @@ async fn a_waiting_workflow_is_cancelled_by_keyboard() {
     assert_eq!(browser.complaints().await, Vec::<Value>::new());
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_handler_is_paused_and_resumed_by_keyboard() {
+    let Some(browser) = Browser::start_or_skip("a_handler_is_paused_and_resumed_by_keyboard").await else {
+        return;
+    };
+    let enter = async |text: &str| {
+        for key in text.chars().chain([Browser::ENTER]) {
+            browser.press(key).await;
+        }
+    };
+    let mut shop = Shop::open().await;
+    shop.mails.mend();
+    let served = serve(shop.nodes.remove(0), with_token()).await;
+    browser.open(&format!("http://{}/dashboard", served.address())).await;
+    browser.says("pauses", "No handler is paused").await;
+    tab_to(&browser, "Pause a handler").await;
+    enter("").await;
+    look(&browser, "pause").await;
+    enter(&format!("Mails::confirm{}new provider", Browser::TAB)).await;
+    browser.says("why", "the token").await;
+    enter(TOKEN).await;
+    browser.says("answer", "Mails::confirm is paused.").await;
+    browser.says("pauses", ": new provider").await;
+
+    place(&served.node().mediator(), 3).await;
+    browser.says("pauses", "Waiting messages: 3").await;
+    look(&browser, "paused").await;
+    assert_eq!(shop.mails.sent(), 0);
+    tab_to(&browser, "Resume Mails::confirm").await;
+    enter("").await;
+    browser.says("paused", "Mails::confirm was resumed.").await;
+    eventually("the mails are sent", || async { shop.mails.sent() == 3 }).await;
+    assert_eq!(browser.complaints().await, Vec::<Value>::new());
+}
+
 const NODES: u64 = 200;
 const HANDLERS: u64 = 1000;
 
