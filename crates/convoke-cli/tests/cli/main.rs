@@ -15,6 +15,7 @@ mod messages;
 mod migrate_raft;
 mod nodes;
 mod outbox;
+mod pause;
 mod projection;
 mod store;
 mod support;

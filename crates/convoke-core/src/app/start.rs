@@ -37,7 +37,10 @@ use crate::{
         live::LiveListeners,
         mediator::RetryBudget,
         metrics::CallMetrics,
-        node::{FailingHandlers, HealthCheck, LastFine, NodeActivity, NodeBacklogs, NodeInner, StreamGaps},
+        node::{
+            FailingHandlers, HealthCheck, LastFine, NodeActivity, NodeBacklogs, NodeInner, NodePauses,
+            StreamGaps,
+        },
         outbox::OutboxRelay,
         pairing::PairingGuard,
         projection::{KeptType, Projections},
@@ -151,6 +154,7 @@ impl Built {
             || requests.iter().any(|endpoint| endpoint.info.idempotent)
             || projections.iter().next().is_some();
         shared.pairing = pairing(&shared, needs_stores, &consumers, &projections);
+        let pauses = NodePauses::new(&shared, &activity.handlers);
         let inner = Arc::new(NodeInner {
             replaying: AtomicBool::new(consumers.iter().any(|one| one.0 == Subscription::View)),
             endpoints: requests.iter().map(|endpoint| (endpoint.info.name, endpoint.clone())).collect(),
@@ -159,6 +163,7 @@ impl Built {
             activity,
             budget: RetryBudget::new(),
             callers: CallMetrics::default(),
+            pauses,
             carried,
             live: self.live,
             awaited,
@@ -240,14 +245,17 @@ fn pairing(
 
 type Preparation = BoxFuture<'static, Result<(), Error>>;
 
-/// Returns the task that keeps the pairing. The pairing follows the other checks, so that a node which fails them changes none.
+/// Returns the tasks that keep the pairing and follow the pauses. The pairing follows the other checks, so that a node which
+/// fails them changes none.
 async fn prepare_stores(inner: &NodeInner, preparation: Preparation) -> Result<JoinSet<()>, Error> {
     read_models::prepare(inner).await?;
-    let pairing = match &inner.pairing {
+    let mut pairing = match &inner.pairing {
         Some(pairing) => pairing.start().await?,
         None => JoinSet::new(),
     };
-    preparation.await.map(|()| pairing)
+    preparation.await?;
+    inner.pauses.start(inner, &mut pairing).await;
+    Ok(pairing)
 }
 
 /// The views' progress is tracked only if a query waits for it.

@@ -7,6 +7,7 @@ mod error;
 mod groups;
 mod message;
 mod partition;
+mod pauses;
 mod reader;
 mod serve;
 mod stream;
@@ -46,6 +47,7 @@ pub use error::{TransportError, TransportErrorKind};
 pub use groups::{AddedType, GroupPlan, GroupStart, KnownGroup, KnownGroups};
 pub use message::{Incoming, Outgoing, Receipt};
 pub use partition::{PARTITION_UNKEYED, PARTITIONS, partition_of};
+pub use pauses::BrokerPauses;
 pub use reader::{EventRange, EventReader, ReadEvent};
 pub use serve::{Response, Serve, ServeSpec};
 pub use stream::{Position, ResumePoint, StreamGap, StreamMark, StreamNotice};
@@ -123,6 +125,12 @@ pub trait Transport: Any + Send + Sync {
     /// If a networked transport returns `None`, nothing checks that its nodes use the right store. A wrapper forwards this method.
     fn pairing(&self, namespace: &str, service: &str) -> Option<BrokerPairing> {
         let _ = (namespace, service);
+        None
+    }
+    /// Returns the place for the record of this service's paused handlers. It is called after [`open`](Self::open).
+    ///
+    /// If a networked transport returns `None`, its handlers cannot be paused. A wrapper forwards this method.
+    fn pauses(&self) -> Option<BrokerPauses> {
         None
     }
     /// Sends a request directly to the node with this ID, bypassing the queue groups. Followers use it to

@@ -152,6 +152,7 @@ impl NodeInner {
         found.extend(handler_problems(self));
         found.extend(recent);
         found.extend(self.leading.as_ref().map(NodeLeadership::dependency));
+        self.pauses.add_to_health(&mut found);
         found.extend(self.relay.as_ref().and_then(OutboxRelay::problem));
         let health = Health {
             cluster: self.leading.as_ref().map(NodeLeadership::health),

@@ -2,6 +2,7 @@
 mod activity;
 mod failing_handlers;
 mod health_check;
+mod pauses;
 mod recent_runs;
 mod stream_gaps;
 mod waiting_events;
@@ -41,6 +42,7 @@ use crate::{
 pub(crate) use activity::NodeActivity;
 pub(crate) use failing_handlers::{EventFate, FailingHandlers};
 pub(crate) use health_check::{HealthCheck, LastFine};
+pub(crate) use pauses::{NodePauses, StoredPause, why_never_paused};
 pub(crate) use stream_gaps::StreamGaps;
 pub(crate) use waiting_events::{NodeBacklogs, WaitCause, WaitingEvents};
 
@@ -60,6 +62,7 @@ pub(crate) struct NodeInner {
     pub(crate) leases: Arc<Leases>,
     pub(crate) exclusive_keys: ExclusiveKeys,
     pub(crate) activity: NodeActivity,
+    pub(crate) pauses: Arc<NodePauses>,
     pub(crate) budget: RetryBudget,
     pub(crate) callers: CallMetrics,
     /// The names of the headers that are propagated, in lower case.

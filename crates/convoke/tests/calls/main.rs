@@ -14,6 +14,7 @@ mod nats_discovery;
 #[cfg(feature = "run-lean")]
 mod old_names;
 mod other_languages;
+mod pauses;
 mod pipeline;
 mod reports;
 mod tenants;

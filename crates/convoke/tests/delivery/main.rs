@@ -9,5 +9,6 @@ mod order;
 mod outages;
 mod partitions;
 mod slow_jobs;
+mod troubles;
 mod unready;
 mod views;

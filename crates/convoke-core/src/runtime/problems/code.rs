@@ -20,6 +20,8 @@ problem_codes! {
     StoreUnavailable = "store_unavailable",
     StoreWarning = "store_warning",
     CheckFailed = "check_failed",
+    PausesUnread = "pauses_unread",
+    HandlerPaused = "handler_paused",
     PairingUnconfirmed = "pairing_unconfirmed",
     PairingRejected = "pairing_rejected",
     PairingChanged = "pairing_changed",
@@ -53,7 +55,7 @@ mod tests {
     #[test]
     fn the_codes_that_alerts_match_do_not_change() {
         let released = "broker_unavailable broker_degraded broker_failed broker_warning store_unavailable \
-            store_warning check_failed pairing_unconfirmed pairing_rejected pairing_changed \
+            store_warning check_failed pauses_unread handler_paused pairing_unconfirmed pairing_rejected pairing_changed \
             views_replaying views_incomplete newer_format projection_failed projection_building \
             projection_stalled projection_stopped projection_incomplete event_gap backlog_full \
             handler_retrying handler_dead_lettered view_missing_event dead_letter_rejected \
