@@ -55,7 +55,7 @@ async fn get_price(query: GetPrice, State(prices): State<Prices>) -> Outcome<Get
 }
 
 fn app() -> App {
-    App::new("prices").state(Prices::default()).discover()
+    App::new("prices").edition(2027).state(Prices::default()).discover()
 }
 
 #[tokio::main]

@@ -49,7 +49,7 @@ async fn invalidate_cache(event: SignedUp, cx: &Context) -> Handled {
 }
 
 fn app() -> App {
-    App::new("users").discover()
+    App::new("users").edition(2027).discover()
 }
 
 #[tokio::main]

@@ -38,7 +38,7 @@ async fn call_provider(key: Uuid, cents: u32) -> io::Result<()> {
 }
 
 fn app() -> App {
-    App::new("payments").discover()
+    App::new("payments").edition(2027).discover()
 }
 
 #[tokio::main]

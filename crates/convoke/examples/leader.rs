@@ -34,7 +34,7 @@ async fn poll(cx: SingletonContext) {
 }
 
 fn app() -> App {
-    App::new("poller").singleton("poll", poll).discover()
+    App::new("poller").edition(2027).singleton("poll", poll).discover()
 }
 
 #[tokio::main]

@@ -31,7 +31,7 @@ async fn remind(_: Tick, cx: &Context) -> Handled {
 }
 
 fn app() -> App {
-    App::new("reports").discover()
+    App::new("reports").edition(2027).discover()
 }
 
 #[tokio::main]

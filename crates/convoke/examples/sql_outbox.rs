@@ -63,5 +63,5 @@ async fn add_to_totals(event: SaleRecorded, mut tx: Tx<Postgres>) -> Handled {
 #[tokio::main]
 async fn main() -> Result<(), convoke::Error> {
     let routes = Router::new().route("/sales", post(command::<RecordSale>()));
-    convoke::run(App::new("sales").discover()).migrations(MIGRATIONS).routes(routes).await
+    convoke::run(App::new("sales").edition(2027).discover()).migrations(MIGRATIONS).routes(routes).await
 }

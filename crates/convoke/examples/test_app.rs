@@ -31,7 +31,7 @@ async fn order_tea(cmd: OrderTea, cx: &Context) -> Outcome<OrderTea> {
 
 /// Shared by `main` and the tests, so the tests exercise the real wiring.
 fn app() -> App {
-    App::new("tea").discover()
+    App::new("tea").edition(2027).discover()
 }
 
 #[tokio::main]

@@ -70,7 +70,7 @@ async fn pay(Pay(order): Pay, cx: &Context) -> Outcome<Pay> {
 }
 
 fn app() -> App {
-    App::new("checkout").awaits::<Paid>().discover()
+    App::new("checkout").edition(2027).awaits::<Paid>().discover()
 }
 
 #[tokio::main]

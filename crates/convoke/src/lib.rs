@@ -42,7 +42,7 @@
 //!
 //! #[tokio::main]
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//!     let node = App::new("orders").discover().start().await?;
+//!     let node = App::new("orders").edition(2027).discover().start().await?;
 //!     let mediator = node.mediator();
 //!     let cents = mediator.send(PlaceOrder { quantity: 2 }).idempotency_key("cart-17").await?;
 //!     assert_eq!(cents, 900);

@@ -46,7 +46,7 @@ const LOG_FORMAT: &str = "CONVOKE_LOG_FORMAT";
 /// #[tokio::main]
 /// async fn main() -> Result<(), convoke::Error> {
 ///     let routes = Router::new().route("/greetings", post(command::<Greet>()));
-///     convoke::run(App::new("hello").discover()).nats("nats://127.0.0.1:4222").routes(routes).await
+///     convoke::run(App::new("hello").edition(2027).discover()).nats("nats://127.0.0.1:4222").routes(routes).await
 /// }
 /// ```
 ///

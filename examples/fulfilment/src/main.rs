@@ -25,7 +25,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     })?;
     let pay_within = Duration::from_secs(seconds);
     let open_orders = OpenOrders::new(ORDERS);
-    let app = App::new("fulfilment").awaits::<PaymentTaken>().discover();
+    let app = App::new("fulfilment").edition(2027).awaits::<PaymentTaken>().discover();
     let app = app.state(Shelf::default()).state(open_orders.clone());
     let variables = Variables::new(env::vars_os());
     let nats = variables.get("NATS_URL")?;

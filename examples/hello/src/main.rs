@@ -15,5 +15,5 @@ async fn greet(Greet(name): Greet, cx: &Context) -> Outcome<Greet> {
 #[tokio::main]
 async fn main() -> Result<(), convoke::Error> {
     let routes = Router::new().route("/greetings", post(command::<Greet>()));
-    convoke::run(App::new("hello").discover()).routes(routes).await
+    convoke::run(App::new("hello").edition(2027).discover()).routes(routes).await
 }

@@ -18,8 +18,8 @@ pub const MIGRATIONS: &[Migration] = &[accounts::TABLE, statements::TABLE];
 /// Describes the service, for the program and for its tests.
 pub fn app() -> App {
     App::new("ledger")
+        .edition(2027)
         .tenant("tenant") // every request names its tenant, and tenants share no keys
-        .keeps::<EntryPosted>() // a new projection can be built from the whole history
         .live::<EntryPosted>() // every node can stream the entries to its clients
         .discover()
 }

@@ -16,6 +16,8 @@ pub fn app(repository: Repository, feed: EventFeed, effects: Effects) -> App {
         async move { orders.ping().await }
     };
     App::new(SERVICE)
+        .edition(2027)
+        .views_may_forget() // the feed shows only recent events
         .health_check("orders", can_store)
         .state(repository)
         .state(feed)

@@ -17,7 +17,7 @@ use warehouse_contracts::{
 
 /// The service.
 pub fn app() -> App {
-    App::new("checkout").service(Checkouts::default())
+    App::new("checkout").edition(2027).service(Checkouts::default())
 }
 
 /// What clients may do.

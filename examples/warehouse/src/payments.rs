@@ -17,7 +17,7 @@ const LIMIT_CENTS: u64 = 100_000;
 
 /// The service.
 pub fn app() -> App {
-    App::new("payments").function(charge).function(balance).function(report)
+    App::new("payments").edition(2027).function(charge).function(balance).function(report)
 }
 
 /// What clients may do.

@@ -19,7 +19,7 @@ use warehouse_contracts::{AddStock, GetStock, ReserveStock, StockChanged};
 
 /// The service. Redis keeps its quantities.
 pub fn app() -> App {
-    let app = App::new("stock").state(Quantities::default());
+    let app = App::new("stock").edition(2027).state(Quantities::default());
     app.function(add).function(reserve).function(count).function(get)
 }
 

@@ -39,7 +39,7 @@ async fn review(Review(expense): Review, cx: &Context) -> Outcome<Review> {
 }
 
 pub(crate) async fn run() -> Result<String, BoxError> {
-    let app = App::new("expenses").awaits::<Approved>().awaits::<Declined>().function(review);
+    let app = App::new("expenses").edition(2027).awaits::<Approved>().awaits::<Declined>().function(review);
     let node = app.start().await?;
     let mediator = node.mediator();
     mediator.publish(Approved { expense: 1 }).await?;

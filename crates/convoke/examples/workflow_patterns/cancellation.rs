@@ -36,7 +36,7 @@ fn warehouse(action: &str, order: u32) -> io::Result<()> {
 }
 
 pub(crate) async fn run() -> Result<String, BoxError> {
-    let node = App::new("orders").awaits::<Paid>().function(fulfil).start().await?;
+    let node = App::new("orders").edition(2027).awaits::<Paid>().function(fulfil).start().await?;
     node.mediator().enqueue(Fulfil(17)).idempotency_key("order-17").await?;
     let job = node.mediator().job::<Fulfil>("order-17");
     while !matches!(job.state().await?, JobState::Waiting { .. }) {

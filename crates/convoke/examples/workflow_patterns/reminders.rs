@@ -34,7 +34,7 @@ fn send_reminder(invoice: u32, id: uuid::Uuid) -> io::Result<()> {
 }
 
 pub(crate) async fn run() -> Result<String, BoxError> {
-    let node = App::new("billing").awaits::<Paid>().function(collect).start().await?;
+    let node = App::new("billing").edition(2027).awaits::<Paid>().function(collect).start().await?;
     let mediator = node.mediator();
     let job = mediator.enqueue(Collect(17)).await?;
     tokio::time::sleep(PERIOD * 3 / 2).await;

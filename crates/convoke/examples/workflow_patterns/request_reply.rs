@@ -43,7 +43,8 @@ async fn quote(QuoteRequested { request, grams }: QuoteRequested, cx: &Context) 
 }
 
 pub(crate) async fn run() -> Result<String, BoxError> {
-    let node = App::new("shipping").awaits::<Quoted>().function(price).function(quote).start().await?;
+    let node =
+        App::new("shipping").edition(2027).awaits::<Quoted>().function(price).function(quote).start().await?;
     let job = node.mediator().enqueue(Price { grams: 2000 }).await?;
     super::reply(node.mediator().job::<Price>(job.id)).await
 }

@@ -53,7 +53,7 @@ pub(crate) async fn run() -> Result<String, BoxError> {
     let pool = SqlitePool::connect_with(file.create_if_missing(true)).await?;
     sqlx::raw_sql(ACCOUNTS).execute(&pool).await?;
     Stores::migrate(&pool).await?;
-    let app = App::new("bank").stores(Stores::connect(&pool).await?);
+    let app = App::new("bank").edition(2027).stores(Stores::connect(&pool).await?);
     let node = app.awaits::<Cleared>().function(transfer).start().await?;
     let mediator = node.mediator();
 

@@ -35,7 +35,7 @@ impl Program {
     /// const MIGRATIONS: &[Migration] = &[Migration::new("notes", "CREATE TABLE notes (note TEXT NOT NULL)")];
     ///
     /// # async fn start() -> Result<(), convoke::Error> {
-    /// convoke::run(App::new("notes").discover()).database("sqlite://notes.db").migrations(MIGRATIONS).await
+    /// convoke::run(App::new("notes").edition(2027).discover()).database("sqlite://notes.db").migrations(MIGRATIONS).await
     /// # }
     /// ```
     #[doc(alias = "DATABASE_URL", alias = "postgres", alias = "sqlite")]

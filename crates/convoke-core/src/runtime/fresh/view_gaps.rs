@@ -18,6 +18,9 @@ use crate::{
 
 const REMEDY: &str = "use a projection, or call `App::views_may_forget` if old events do not matter";
 
+/// A stream that keeps events for a year or longer was configured to keep them for its views.
+const KEPT_FOR_GOOD: Duration = Duration::from_hours(365 * 24);
+
 /// What a node knows its views to lack. Nothing here is ever cleared, because only a restart rebuilds the views.
 #[derive(Default)]
 pub(crate) struct ViewGaps {
@@ -38,7 +41,7 @@ impl ViewGaps {
 
     /// Warns from the first start on, because the node would otherwise work until the stream drops its first event.
     pub(crate) fn warn_of_expiry(&self, max_age: Duration) {
-        if self.is_strict && !self.may_forget {
+        if self.is_strict && !self.may_forget && !max_age.is_zero() && max_age < KEPT_FOR_GOOD {
             warn!(
                 ?max_age,
                 "once the stream has dropped an event, a node with views no longer becomes ready; {REMEDY}"

@@ -11,7 +11,7 @@ use messages::{ListOrders, PlaceOrder};
 
 #[tokio::main]
 async fn main() -> Result<(), convoke::Error> {
-    let app = App::new("shop").state(Orders::default()).discover();
+    let app = App::new("shop").edition(2027).views_may_forget().state(Orders::default()).discover();
     let routes = Router::new().route("/orders", post(command::<PlaceOrder>()).get(query::<ListOrders>()));
     convoke::run(app).routes(routes).await
 }
