@@ -22,9 +22,10 @@ const RUNTIME: Layers = &[
     &["pairing"],
     &["shared", "outbox"],
     &["leading", "tenant"],
-    &["claim", "context", "dispatch", "fresh", "limits", "live", "mediator", "node", "projection"],
+    &["circuit", "claim", "context", "dispatch", "fresh", "limits", "live", "mediator", "node", "projection"],
     &["consumer", "health", "singleton"],
-    &["lifecycle", "report"],
+    &["report"],
+    &["lifecycle", "readiness"],
 ];
 
 const NATS: Layers = &[
