@@ -119,6 +119,9 @@ async fn left_in_redis(server: &RedisServer) -> String {
     lines.into_iter().fold(String::new(), |all, line| all + &line + "\n")
 }
 
+/// The start of a completed claim on NATS. Its fence follows, which counts the bucket's writes, including those of health checks.
+const COMPLETED_CLAIM: &str = r"\x99\x01\x02<id>";
+
 /// The bytes as text, with a word in place of what differs from run to run: ids, times, their lengths, counts of writes, and
 /// the partition or slot that follows from an id.
 fn masked(bytes: &[u8]) -> String {
@@ -137,7 +140,7 @@ fn masked(bytes: &[u8]) -> String {
             (text, rest) = (text + "<id>", after);
         } else if let ([0xcf, ..], Some(after)) = (rest, rest.get(9..)) {
             (text, rest) = (text + "<number>", after); // MessagePack: an unsigned number of 64 bits
-        } else if text.ends_with("revision") {
+        } else if text.ends_with("revision") || text.ends_with(COMPLETED_CLAIM) {
             (text, rest) = (text + "<number>", tail); // MessagePack: a small count of writes
         } else if first.is_ascii_alphanumeric() {
             let end = rest.iter().position(|byte| !(byte.is_ascii_alphanumeric() || *byte == b'-'));
