@@ -161,7 +161,11 @@ fn a_file_that_is_missing_or_no_toml_is_named() {
 #[test]
 fn the_sample_file_shows_every_key_with_its_default() {
     let sample = include_str!("../../orders.toml");
-    let defaults = Settings::of(&[("cluster.state", "raft-state"), ("cluster.preset", "default")]);
+    let defaults = Settings::of(&[
+        ("namespace", "convoke"),
+        ("cluster.state", "raft-state"),
+        ("cluster.preset", "default"),
+    ]);
     assert_eq!(shown(&load(sample).expect("the sample is right")), shown(&defaults.expect("they are right")));
     let lines = sample.lines().map(|line| line.strip_prefix("# ").unwrap_or(line));
     let set: Vec<_> = lines.filter(|line| line.starts_with('[') || line.contains(" = ")).collect();
