@@ -28,7 +28,7 @@ use crate::{
     },
     runtime::{
         dispatch::{EndpointServer, reached_nobody},
-        leading::NodeLeadership,
+        leading::{ForwardedJobId, NodeLeadership},
         node::NodeInner,
         shared::AWAY_PAUSE,
     },
@@ -36,6 +36,10 @@ use crate::{
 
 /// The wire name under which a job is handed to the leader.
 pub(crate) const SETTLE: &str = "convoke.settle.v1";
+/// How long the leader remembers a dead-lettered job for a follower that may have missed the reply.
+const DEAD_REMEMBERED: Duration = Duration::from_mins(1);
+/// The extra delay before a job that is still in progress on the leader is forwarded again.
+const IN_PROGRESS_DELAY: Duration = Duration::from_secs(2);
 
 /// A job as it is handed over, beside its envelope.
 #[derive(Serialize, Deserialize)]
@@ -62,6 +66,25 @@ struct ReplayedJob {
 enum SettledBy {
     Handled,
     DeadLettered,
+}
+
+/// Marks a forwarded job as being settled, until it is dropped.
+struct SettlingJob<'a> {
+    leading: &'a NodeLeadership,
+    id: ForwardedJobId,
+    /// A dead letter leaves no outcome, so a repeated forward would run the job again.
+    remembers_dead: bool,
+}
+
+impl Drop for SettlingJob<'_> {
+    fn drop(&mut self) {
+        let mut jobs = self.leading.jobs.lock();
+        jobs.remove(&self.id);
+        if self.remembers_dead {
+            jobs.retain(|_, dead| dead.is_none_or(|at| at.elapsed() < DEAD_REMEMBERED));
+            jobs.insert(self.id, Some(Instant::now()));
+        }
+    }
 }
 
 impl EnqueuedJob {
@@ -115,7 +138,7 @@ pub(super) async fn run_on_leader(consumer: &ConsumerHandlers, work: &HandlerWor
                     done => Some(done),
                 }
             }
-            // Forwarded again and again, a paused job would fill the leader's queue.
+            // The leader may not know of the pause.
             Leadership::Follower { .. } if work.endpoint().circuit.is_paused() => None,
             Leadership::Follower { leader } if leader.node != node.identity.node => {
                 forward(consumer, leading, &leader, work).await
@@ -163,13 +186,14 @@ async fn forward(
                 warn!(handler, %leader, %error, "failed to decode the leader's result for an enqueued command")
             }
         },
+        Ok(Response::Failed(DeliveryError::InProgress)) => consumer.node.pause(IN_PROGRESS_DELAY).await,
         Err(error) if error.kind() == TransportErrorKind::TooLarge => {
             return Some(reject(format!("failed to forward it to the leader: {error}")).await);
         }
         Err(error) if reached_nobody(&error) => {
             debug!(%leader, %error, "failed to reach the leader")
         }
-        // It may still be running there. If it is forwarded again, it waits for that run under the same claim.
+        // It may still be running there. Forwarding it again does not start a second run.
         other => debug!(handler, %leader, ?other, "the leader has not finished an enqueued command yet"),
     }
     None
@@ -187,16 +211,23 @@ pub(super) async fn settle_forwarded(
     let job: EnqueuedJob = codec.decode(&bytes, &limits).map_err(undecodable)?;
     let unknown =
         || DeliveryError::Undecodable("the enqueued command has an unknown content type".to_owned());
+    let (position, received) = (job.position, incoming.received);
     let arrived = job.arrived(incoming).ok_or_else(unknown)?;
     let endpoint = node.endpoints.get(&*arrived.incoming.name).cloned().ok_or(DeliveryError::NoHandler)?;
-    let _admitted = endpoint.gate.admit()?;
-    let not_leader = || {
-        let leader = node.leading.as_ref().and_then(|leading| leading.watch().borrow().leader().cloned());
-        DeliveryError::from(NotLeader { leader })
-    };
-    if !node.leading.as_ref().is_some_and(|leading| leading.watch().borrow().is_leader()) {
+    let leading = node.leading.as_ref().ok_or_else(NotLeader::default)?;
+    let not_leader = || DeliveryError::from(NotLeader { leader: leading.watch().borrow().leader().cloned() });
+    if !leading.watch().borrow().is_leader() {
         return Err(not_leader());
     }
+    let id = (arrived.incoming.envelope.id(), position, arrived.replays());
+    let dead_at =
+        leading.jobs.lock().insert(id, None).map(|dead| dead.ok_or(DeliveryError::InProgress)).transpose()?;
+    let mut settling = SettlingJob { leading, id, remembers_dead: false };
+    if dead_at.is_some_and(|at| at.elapsed() < DEAD_REMEMBERED) {
+        return Ok(written(SettledBy::DeadLettered));
+    }
+    // A job can wait for hours, so it takes no place in the queue of requests. This makes a stop wait for its commit.
+    let _led = leading.run();
     let done = match endpoint.read(&arrived.incoming.payload, &node.config.limits) {
         Ok(body) => {
             let server = EndpointServer::new(node.clone(), endpoint.clone());
@@ -209,13 +240,15 @@ pub(super) async fn settle_forwarded(
         WorkDone::DeadLettered => SettledBy::DeadLettered,
         WorkDone::Stopping => return Err(not_leader()),
     };
-    Ok(Response::Replied { payload: written(settled), replayed: false })
+    settling.remembers_dead =
+        matches!(settled, SettledBy::DeadLettered) && received.elapsed() > node.config.forward_timeout / 2;
+    Ok(written(settled))
 }
 
-fn written(settled: SettledBy) -> Payload {
+fn written(settled: SettledBy) -> Response {
     let codec = Codec::default();
     let bytes = codec.encode(&settled).expect("a word can always be written");
-    Payload::Bytes { codec, bytes }
+    Response::Replied { payload: Payload::Bytes { codec, bytes }, replayed: false }
 }
 
 fn read(payload: &Payload) -> Result<SettledBy, CodecError> {

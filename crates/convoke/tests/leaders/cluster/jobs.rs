@@ -92,3 +92,38 @@ async fn a_job_whose_leader_goes_is_run_again_by_the_next_one() {
     assert_eq!(world.ran(), ["n2 cluster.once.v1 HangOnce", "n3 cluster.once.v1 HangOnce"]);
     assert_eq!((world.dropped(), n1.dead_letters().len()), (1, 0), "a run that was cut off is no attempt");
 }
+
+/// Starts `n1` and its leader `n2`, which takes one job at a time and leaves the others to `n1`.
+async fn follower_and_leader(world: &World, change: fn(&mut Config)) -> [Member; 2] {
+    let mut apps = ["n1", "n2"].map(|node| world.app(node).edition(2027));
+    apps.iter_mut().for_each(|app| change(app.config_mut()));
+    apps[1].config_mut().in_flight_max = 1;
+    let members = Member::all(apps).await;
+    world.elections.elect("n2");
+    members
+}
+
+#[tokio::test(start_paused = true)]
+async fn jobs_that_wait_on_the_leader_leave_room_for_sent_commands() {
+    let world = World::default();
+    let [n1, n2] =
+        follower_and_leader(&world, |config| (config.concurrency, config.queue_max) = (2, 2)).await;
+    for _ in 0..20 {
+        n1.enqueue(Forward(Do::Fault)).await.unwrap();
+    }
+    tokio::time::sleep(Duration::from_mins(5)).await;
+    assert_eq!(n2.send(Forward(Do::Reply)).local().await.unwrap().node, "n2");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_is_dead_lettered_after_its_forward_timed_out_does_not_run_again() {
+    let world = World::default();
+    let [n1, _n2] =
+        follower_and_leader(&world, |config| config.forward_timeout = Duration::from_secs(5)).await;
+    for _ in 0..4 {
+        n1.enqueue(Once(Do::Hang)).await.unwrap();
+    }
+    tokio::time::sleep(Duration::from_mins(5)).await;
+    assert_eq!((world.ran().len(), n1.dead_letters().len()), (4 * 3, 4));
+    assert_eq!(n1.bus().enqueued::<Once>(), []);
+}
