@@ -1,11 +1,12 @@
 //! What a node knows of its cluster, and what it does for the leader.
-use std::{sync::Arc, time::Duration};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use tokio::{
     sync::watch,
     time::{Instant, timeout_at},
 };
 use tracing::warn;
+use uuid::Uuid;
 
 use crate::{
     backend::{
@@ -16,6 +17,7 @@ use crate::{
         forward::{ForwardedRequests, Forwarder},
         transport::{Outgoing, Response, TransportError},
     },
+    base::sync::Mutex,
     message::{error::DeliveryError, start_error::Error},
     runtime::{shared::NodeShared, singleton_state::NodeSingletons},
 };
@@ -26,6 +28,9 @@ const FINISH_SHARE: u32 = 2;
 /// The pause before it is asked again whether something may begin in a term that is about to end.
 const ENTER_PAUSE: Duration = Duration::from_millis(20);
 
+/// The ID of a forwarded job, its position, and the number of its replay.
+pub(crate) type ForwardedJobId = (Uuid, Option<(u64, u64)>, u32);
+
 /// A node's place in its cluster.
 pub(crate) struct NodeLeadership {
     pub(crate) coordinator: Arc<dyn Coordinator>,
@@ -34,6 +39,9 @@ pub(crate) struct NodeLeadership {
     pub(crate) singletons: NodeSingletons,
     /// True if handlers here are for the leader only.
     pub(crate) needed: bool,
+    /// The forwarded jobs that are being settled (`None`), and those that were recently dead-lettered. The followers'
+    /// `in_flight_max` limits them.
+    pub(crate) jobs: Mutex<HashMap<ForwardedJobId, Option<Instant>>>,
     /// Runs of leader handlers now.
     runs: watch::Sender<usize>,
     /// The node stops: it starts nothing more as the leader.
@@ -58,7 +66,16 @@ impl NodeLeadership {
         needed: bool,
     ) -> Self {
         let (runs, closing) = (watch::Sender::new(0), watch::Sender::new(false));
-        Self { coordinator, forwarder, forward_timeout, singletons, needed, runs, closing }
+        Self {
+            coordinator,
+            forwarder,
+            forward_timeout,
+            singletons,
+            needed,
+            jobs: Mutex::default(),
+            runs,
+            closing,
+        }
     }
 
     pub(crate) fn watch(&self) -> watch::Receiver<Leadership> {

@@ -144,6 +144,13 @@ impl TickSender {
         if !self.wait_until(next, record.until).await {
             return Ok(stored.save().await?);
         }
+        if self.is_held() {
+            self.timer = Timer::new(None, Duration::ZERO, None); // a test's clock must not wait for this tick
+            while self.is_held() && !self.node.is_stopping() {
+                self.node.pause(AWAY_PAUSE).await;
+            }
+            return Ok(());
+        }
         let (due, missed) = self.handler.occurrences.latest(next, self.now().max(next));
         let is_late = self.now().duration_since(due) > LATE;
         let skips = is_late && self.handler.schedule.missed == OnMissed::Skip;
@@ -162,6 +169,11 @@ impl TickSender {
             }
         }
         Ok(())
+    }
+
+    /// Returns `true` while the handler is paused or its circuit is open. Ticks would pile up, so their times count as missed.
+    fn is_held(&self) -> bool {
+        self.node.endpoints.get(self.handler.name).is_some_and(|handler| handler.circuit.job_room().is_some())
     }
 
     /// Waits until a time has come. `false`: it has not come within a day, the node stops, or the clock was set back to

@@ -22,7 +22,8 @@ const FIRST_RUN: &str = "convoke-first-run";
 pub(super) const TIME_IS_UP: &str = "convoke-time-is-up";
 /// Names the wait for which no event was stored in time.
 pub(super) const NO_EVENT_CAME: &str = "convoke-no-event-came";
-/// When the job first found a dependency unavailable or postponed itself, in Unix milliseconds.
+/// When the job first found a dependency unavailable or postponed itself and, after a space, when this copy is due. Both
+/// are in Unix milliseconds.
 pub(super) const UNAVAILABLE_SINCE: &str = "convoke-unavailable-since";
 
 /// Returns the message ID and the fingerprint under which a message is claimed.

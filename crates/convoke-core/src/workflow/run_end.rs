@@ -39,6 +39,8 @@ const UNAVAILABLE_DELAY: [Duration; 2] = [Duration::from_secs(1), Duration::from
 const UNAVAILABLE_DIVISOR: u32 = 8;
 /// The longest postponement for which a command keeps its in-flight slot.
 const IN_PLACE_MAX: Duration = Duration::from_secs(10);
+/// The end of the error with which a paused handler rejects a command. On the wire, it is like any other `Unavailable`.
+const CALLEE_IS_PAUSED: &str = "` is paused";
 
 /// What follows a run that returned an error.
 pub(crate) enum FailedRun {
@@ -123,12 +125,14 @@ impl Context {
         let suspended = match error {
             error if steps.job_fingerprint.is_none() => return FailedRun::Failed(error),
             DeliveryError::Faulted(fault) if fault.is_waiting() => self.suspend().await,
-            DeliveryError::Faulted(fault) if fault.is_away() => self.postpone(&joined(&fault.chain())).await,
+            DeliveryError::Faulted(fault) if fault.is_away() => {
+                self.postpone(&joined(&fault.chain()), in_place).await
+            }
             DeliveryError::Faulted(fault) if fault.is_postponed() => {
                 return self.continue_later(fault, in_place).await;
             }
             DeliveryError::TimedOut if steps.has_unanswered_call.load(Ordering::Relaxed) => {
-                self.postpone("a step got no reply before the handler's timeout").await
+                self.postpone("a step got no reply before the handler's timeout", in_place).await
             }
             error => return FailedRun::Failed(error),
         };
@@ -259,8 +263,12 @@ impl Context {
 
     /// Stores a delayed continuation of a workflow whose dependency is unavailable. A requeued message would reach the
     /// broker's delivery limit long before the workflow's patience ends.
-    async fn postpone(&self, error: &str) -> Result<FailedRun, NotSuspended> {
-        let (patience, (since, outage)) = (self.node_inner().config.patience, self.stalled());
+    async fn postpone(&self, error: &str, in_place: Duration) -> Result<FailedRun, NotSuspended> {
+        if error.ends_with(CALLEE_IS_PAUSED) {
+            self.log(|| debug!(error, "a workflow is waiting for a paused handler"));
+            return self.continue_after(UNAVAILABLE_DELAY[1], clock::now_ms()).await;
+        }
+        let (patience, (since, outage)) = (self.node_inner().config.patience, self.stalled(in_place));
         let exhausted = || {
             let text = format!("a dependency has been unavailable for {patience:?} (`patience`): {error}");
             NotSuspended::Fault(Fault::poison(text))
@@ -280,7 +288,7 @@ impl Context {
     /// Frees the slot of a command that postponed itself for long. The retry loop waits in place for a short delay, or if the
     /// continuation cannot be stored.
     async fn continue_later(&self, fault: Fault, in_place: Duration) -> FailedRun {
-        let (node, (since, stalled)) = (self.node_inner(), self.stalled());
+        let (node, (since, stalled)) = (self.node_inner(), self.stalled(in_place));
         let (delay, patience) = (fault.retry_after().unwrap_or_default(), node.config.patience);
         if stalled.saturating_add(delay) > patience {
             let error =
@@ -296,11 +304,17 @@ impl Context {
         FailedRun::Suspended
     }
 
-    /// Since when the job has made no progress, in Unix milliseconds, and for how long.
-    fn stalled(&self) -> (u64, Duration) {
+    /// Since when the job has made no progress, in Unix milliseconds, and for how long. The time for which it was due and not
+    /// tried, as in a pause, does not count.
+    fn stalled(&self, in_place: Duration) -> (u64, Duration) {
         let now = clock::now_ms();
         let progress = self.steps().with_stored(|record| record.history().last().and_then(|(_, at)| *at));
-        let since = self.header(UNAVAILABLE_SINCE).and_then(|since| since.parse::<u64>().ok());
+        let tried = in_place + self.endpoint().timeout.saturating_sub(self.remaining());
+        let since = self.header(UNAVAILABLE_SINCE).and_then(|header| {
+            let mut times = header.split(' ').map_while(|time| time.parse::<u64>().ok());
+            let (since, due) = (times.next()?, times.next().unwrap_or(now));
+            Some(since.saturating_add(now.saturating_sub(due).saturating_sub(millis(tried))))
+        });
         let since = since.filter(|_| !self.is_replayed()).unwrap_or(now).max(progress.flatten().unwrap_or(0));
         (since, Duration::from_millis(now.saturating_sub(since)))
     }
@@ -310,7 +324,8 @@ impl Context {
         // A redelivery of this message derives the same ID, so it does not start a second series of retries.
         let cause = self.envelope().map_or_else(|| self.id(), Envelope::id);
         let id = derived_id(cause, &node.identity.service, "convoke unavailable", 0);
-        let command = self.continuation(id, Some((UNAVAILABLE_SINCE, &stalled_since.to_string())));
+        let times = format!("{stalled_since} {}", clock::now_ms().saturating_add(millis(delay)));
+        let command = self.continuation(id, Some((UNAVAILABLE_SINCE, &times)));
         enqueue(node, command.map_err(NotSuspended::Fault)?, Some(delay))
             .await
             .map_err(NotSuspended::Broker)?;

@@ -2,12 +2,16 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
     time::Duration,
 };
 
 use convoke::{
-    App, Command, Event, Executed, Handled, Node, Outcome, Query, Service, State, handler, handlers,
+    App, Command, Context, Event, Executed, Failure, Handled, Node, Outcome, Query, Service, State, Tick,
+    handler, handlers,
     in_process::{InProcess, stores_in_process},
     report::{JobAdminErrorKind, ProblemKind},
 };
@@ -181,6 +185,92 @@ async fn the_pause_of_a_renamed_handler_is_reported_and_can_be_ended() {
     assert_eq!(post.pauses().list().await.unwrap()[0].handler, "Mails::confirm");
     assert!(post.pauses().resume("confirm").await.unwrap().is_some());
     assert_eq!(pause_in_health(post.node()).await, None);
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, Command)]
+#[command(name = "post.print.v1", idempotent)]
+struct Print(u32);
+
+#[derive(Clone, Default)]
+struct IsDown(Arc<AtomicBool>);
+
+#[handler]
+async fn print_letter(
+    Print(number): Print,
+    State(is_down): State<IsDown>,
+    State(mails): State<Mails>,
+) -> Outcome<Print> {
+    if is_down.0.load(SeqCst) {
+        return Err(Failure::later(Duration::from_mins(1)));
+    }
+    mails.sent.lock().unwrap().push(number);
+    Ok(())
+}
+
+#[handler]
+async fn remind_by_letter(Remind(number): Remind, cx: &Context) -> Outcome<Remind> {
+    let Ok(()) = cx.call(Print(number)).await?;
+    Ok(())
+}
+
+/// Starts a service whose `patience` is 20 minutes.
+async fn start_printing(mails: &Mails, is_down: &IsDown) -> TestApp {
+    let mut app = App::new("post").state(mails.clone()).state(is_down.clone());
+    app.config_mut().patience = Duration::from_mins(20);
+    TestApp::start(app.function(print_letter).function(remind_by_letter)).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_uses_none_of_the_patience_of_a_postponed_job() {
+    let post = start_printing(&Mails::default(), &IsDown(Arc::new(true.into()))).await;
+    post.enqueue(Print(1)).await.unwrap();
+    sleep(Duration::from_mins(10)).await;
+    post.pauses().pause("print_letter", "").await.unwrap();
+    sleep(Duration::from_mins(30)).await;
+    post.pauses().resume("print_letter").await.unwrap();
+    sleep(Duration::from_mins(7)).await;
+    assert!(post.dead_letters().is_empty());
+    sleep(Duration::from_mins(6)).await;
+    assert_eq!(post.dead_letters().len(), 1, "the time before the pause still counts");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_workflow_outlasts_the_pause_of_a_handler_that_it_calls() {
+    let mails = Mails::default();
+    let post = start_printing(&mails, &IsDown::default()).await;
+    post.pauses().pause("print_letter", "").await.unwrap();
+    post.enqueue(Remind(1)).await.unwrap();
+    sleep(Duration::from_mins(30)).await;
+    post.pauses().resume("print_letter").await.unwrap();
+    eventually_within(Duration::from_mins(1), "the workflow ends", async || mails.sent() == [1]).await;
+    assert!(post.dead_letters().is_empty());
+}
+
+#[handler(every = "1m")]
+async fn collect(tick: Tick, State(is_down): State<IsDown>, State(mails): State<Mails>) -> Handled {
+    if is_down.0.load(SeqCst) {
+        return Err(Failure::fault("the provider is down"));
+    }
+    mails.sent.lock().unwrap().push(tick.missed);
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_times_of_a_schedule_are_missed_during_a_pause_or_an_outage() {
+    for is_outage in [false, true] {
+        let (mails, is_down) = (Mails::default(), IsDown(Arc::new(is_outage.into())));
+        let app = App::new("post").edition(2027).state(mails.clone()).state(is_down.clone());
+        let post = TestApp::start(app.function(collect)).await;
+        if !is_outage {
+            post.pauses().pause("collect", "").await.unwrap();
+        }
+        sleep(Duration::from_mins(30)).await;
+        is_down.0.store(false, SeqCst);
+        post.pauses().resume("collect").await.unwrap();
+        sleep(Duration::from_mins(2)).await;
+        let missed = mails.sent();
+        assert!(missed.len() <= 10 && missed.iter().any(|missed| *missed >= 20), "{missed:?}");
+    }
 }
 
 #[cfg(feature = "sqlite")]
