@@ -54,7 +54,13 @@ fn collect<'a>(
     let Some(depth) = depth.checked_sub(1) else { return };
     let shared = || schema.get("$ref")?.as_str()?.strip_prefix(SHARED);
     if let Some(target) = shared().and_then(|name| contracts.components.schemas.get(name)) {
-        return collect(target, false, contracts, depth, all);
+        let first = all.len();
+        collect(target, false, contracts, depth, all);
+        // An internally tagged newtype variant has its tag next to the reference.
+        if let Some(tag) = variant(schema) {
+            all[first..].iter_mut().for_each(|one| one.shape = format!("{tag} with {}", one.shape));
+        }
+        return;
     }
     let several = variants(schema);
     match (schema.get("type"), schema.get("enum")) {

@@ -111,6 +111,9 @@ struct Comparison<'a> {
 impl<'a> Comparison<'a> {
     fn schemas(&mut self, old: &'a Value, new: &'a Value, field: &str) {
         self.alternatives(&Alternative::all_of(old, self.kept), &Alternative::all_of(new, self.now), field);
+        if new.get("$ref").is_some() {
+            self.limits(old, new, field); // those next to the reference
+        }
     }
 
     fn alternatives(&mut self, old: &[Alternative<'a>], new: &[Alternative<'a>], field: &str) {
@@ -178,6 +181,13 @@ impl<'a> Comparison<'a> {
                 self.found.push(format!("{what} now has the {keyword} {now}"));
             }
         }
+        if let Some(pattern) = new.get("pattern").filter(|now| self.sent && old.get("pattern") != Some(now)) {
+            self.found.push(format!("{what} now has the pattern {pattern}"));
+        }
+        let (each, known) = if self.sent { (old, new) } else { (new, old) };
+        if known.get("patternProperties").is_some() && each.get("patternProperties").is_none() {
+            self.found.push(format!("{what} now has keys of another type"));
+        }
     }
 
     /// Compares what two schemas of one shape have in them.
@@ -185,20 +195,23 @@ impl<'a> Comparison<'a> {
         if !self.seen.insert((old, new)) {
             return;
         }
-        for items in ["items", "additionalProperties"] {
-            if let (Some(old), Some(new)) = (old.get(items), new.get(items)) {
-                self.schemas(old, new, &format!("{field}[]"));
-            }
+        if let (Some(old), Some(new)) = (elements(old), elements(new)) {
+            self.schemas(old, new, &format!("{field}[]"));
         }
-        let places = |schema: &'a Value| schema.get("prefixItems").and_then(Value::as_array);
-        for (place, (old, new)) in
-            places(old).into_iter().flatten().zip(places(new).into_iter().flatten()).enumerate()
-        {
+        for (place, (old, new)) in list(old, "prefixItems").zip(list(new, "prefixItems")).enumerate() {
             self.schemas(old, new, &format!("{field}[{place}]"));
         }
+        // Several flattened enums.
+        list(old, "allOf").zip(list(new, "allOf")).for_each(|(old, new)| self.schemas(old, new, field));
         let flattened = (Alternative::flattened(old, self.kept), Alternative::flattened(new, self.now));
         if !flattened.0.is_empty() && !flattened.1.is_empty() {
             self.alternatives(&flattened.0, &flattened.1, field);
+        } else if self.sent && !flattened.1.is_empty() {
+            self.alternatives(
+                &[Alternative { shape: "object".to_owned(), schema: old }],
+                &flattened.1,
+                field,
+            );
         }
         self.limits(old, new, field);
         let (old_fields, new_fields) = (properties(old), properties(new));
@@ -236,9 +249,19 @@ fn range(schema: &Value) -> Option<(i128, i128)> {
         Some(bits) => (false, bits),
         None => (true, format.strip_prefix("int")?),
     };
-    let bits: u32 =
-        if bits.is_empty() { 64 } else { bits.parse().ok().filter(|bits| (1..=64).contains(bits))? };
+    // 128 bits do not fit, and only need to compare as wider than 64.
+    let bits = if bits.is_empty() { 64 } else { bits.parse::<u32>().ok()?.clamp(1, 126) };
     Some(if is_signed { (-(1 << (bits - 1)), (1 << (bits - 1)) - 1) } else { (0, (1 << bits) - 1) })
+}
+
+/// The schema of an array's items or of a map's values. A map with numbers as keys has a pattern for them.
+fn elements(schema: &Value) -> Option<&Value> {
+    let of_pattern = || schema.get("patternProperties")?.as_object()?.values().next();
+    schema.get("items").or_else(of_pattern).or_else(|| schema.get("additionalProperties"))
+}
+
+fn list<'a>(schema: &'a Value, keyword: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+    schema.get(keyword).and_then(Value::as_array).into_iter().flatten()
 }
 
 fn properties(schema: &Value) -> Option<&Map<String, Value>> {
@@ -246,5 +269,5 @@ fn properties(schema: &Value) -> Option<&Map<String, Value>> {
 }
 
 fn required(schema: &Value) -> impl Iterator<Item = &str> {
-    schema.get("required").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str)
+    list(schema, "required").filter_map(Value::as_str)
 }

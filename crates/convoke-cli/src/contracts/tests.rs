@@ -174,3 +174,40 @@ fn a_change_that_stored_events_or_outcomes_do_not_fit_is_breaking() {
     assert_eq!(changes(&of("number", &[]), &of("integer", &[])).len(), 2, "a narrower type");
     assert_eq!(changes(&of("number", &[]), &of("string", &[])).len(), 3, "each change is listed once");
 }
+
+#[test]
+fn changes_to_tags_map_values_patterns_and_flattened_enums_are_breaking() {
+    let contracts = |payload: &Value| -> Contracts {
+        let shared = json!({ "Card": object(&json!({}), &[]), "Name": { "type": "string" } });
+        let messages = json!({ "place": { "kind": "command", "payload": payload } });
+        serde_json::from_value(json!({ "messages": messages, "components": { "schemas": shared } }))
+            .expect("contracts")
+    };
+    let tagged = |tag: &str| {
+        let mut variant = object(&json!({ "type": { "type": "string", "const": tag } }), &["type"]);
+        variant["$ref"] = json!("#/components/schemas/Card");
+        variant
+    };
+    let map = |kind: &str| json!({ "type": "object", "additionalProperties": false, "patternProperties": { r"^\d+$": { "type": kind } } });
+    let flattened =
+        |keyword: &str, schemas: Value| json!({ "type": "object", "properties": {}, keyword: schemas });
+    let (text, name) = (json!({ "type": "string" }), "#/components/schemas/Name");
+    let (one, two) = (json!({ "oneOf": [tagged("A")] }), json!({ "oneOf": [tagged("A"), tagged("B")] }));
+    let number = |format: &str| json!({ "type": "integer", "format": format });
+    let changes = [
+        (one.clone(), json!({ "oneOf": [tagged("B")] }), r#"is {type: "B"} with object"#),
+        (two.clone(), one.clone(), r#"is {type: "A"} with object"#),
+        (map("string"), map("integer"), "was string and is integer"),
+        (json!({ "type": "object", "additionalProperties": text }), map("string"), "keys of another type"),
+        (text, json!({ "type": "string", "pattern": "^A" }), r#"the pattern "^A""#),
+        (json!({ "$ref": name }), json!({ "$ref": name, "maxLength": 3 }), "the maxLength 3"),
+        (object(&json!({}), &[]), flattened("oneOf", json!([tagged("A")])), r#"is {type: "A"} with object"#),
+        (flattened("allOf", json!([two])), flattened("allOf", json!([one])), r#"is {type: "A"} with object"#),
+        (number("uint128"), number("uint8"), "was uint128 and is uint8"),
+    ];
+    for (old, new, end) in changes {
+        let found = breaking(&contracts(&old), &contracts(&new), &[]);
+        assert!(found.len() == 1 && found[0].ends_with(end), "{end}: {found:?}");
+        assert_eq!(breaking(&contracts(&new), &contracts(&new), &[]), [""; 0]);
+    }
+}
