@@ -194,6 +194,7 @@ impl Settings {
         let reader = reader
             .alias("nats.url", "nats.urls")
             .alias("redis.connection", "redis.url")
+            .alias("stores.marks_bytes_max", "stores.inbox_bytes_max")
             .fallback("namespace", Some(&namespace))
             .fallback("redis.key_prefix", key_prefix)
             .fallback("http.drain_delay", Some(DRAIN_DELAY));

@@ -234,3 +234,10 @@ fn a_program_can_change_or_replace_the_config_of_its_settings() {
     settings.config = Some(Config::default());
     assert_eq!(applied(&settings, app()).attempts_max, 5);
 }
+
+#[test]
+fn a_variable_overrides_a_key_that_the_file_has_under_its_former_name() {
+    let settings =
+        loaded("stores.marks_bytes_max = \"100MiB\"", &[("CONVOKE_STORES__INBOX_BYTES_MAX", "200MiB")]);
+    assert_eq!(settings.stores.inbox_bytes_max, 200 << 20);
+}
