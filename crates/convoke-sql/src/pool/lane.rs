@@ -193,7 +193,7 @@ impl<D: SqlDatabase> Lane<D> {
     pub(crate) async fn acquire(&self, by: Instant) -> Result<LaneConnection<D>, sqlx::Error> {
         let mut turn = [self.wait(by, self.0.turns.take()).await?, None];
         if let Some(common) = &self.0.common {
-            turn[1] = self.wait(by, common.turn()).await?;
+            turn[1] = self.wait(by, common.turn(by)).await?;
         }
         let (connected, connection) = tokio::sync::oneshot::channel();
         let lane = self.clone();

@@ -43,7 +43,7 @@ async fn held(stores: &Stores<Postgres>, key: &str) -> (ClaimKey, ClaimHolder) {
 }
 
 #[tokio::test]
-async fn the_stores_keep_five_connections_once_a_slow_phase_is_over() {
+async fn the_stores_keep_four_connections_once_a_slow_phase_is_over() {
     let Some(server) = PostgresServer::start_or_skip("extra connections").await else { return };
     let admin = migrated(&server).await;
     let pool = PgPool::connect_lazy(&format!("{}?application_name=node", server.url())).expect("a URL");
@@ -61,7 +61,7 @@ async fn the_stores_keep_five_connections_once_a_slow_phase_is_over() {
     };
     join(claim_all(&stores, LONG), unlock).await;
     // This is before an idle connection's timeout.
-    eventually_within(Duration::from_secs(25), "the extra ones are closed", async || open().await <= 5).await;
+    eventually_within(Duration::from_secs(25), "the extra ones are closed", async || open().await <= 4).await;
 }
 
 #[tokio::test]
