@@ -90,7 +90,7 @@ pub trait IdempotencyStore: Send + Sync + 'static {
         let _ = profile;
         Box::pin(async { Vec::new() })
     }
-    /// Returns `true` if a handler's error says that the store's database is unavailable, full or read-only. An event or a job
+    /// Returns `true` if a handler's error says that the store's database is full or read-only. An event or a job
     /// then keeps its attempts. If your store wraps another one, forward this method too.
     fn is_outage(&self, error: &(dyn std::error::Error + 'static)) -> bool {
         let _ = error;

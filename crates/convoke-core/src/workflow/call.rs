@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     BoxFuture,
+    backend::store::StoreError,
     message::{
         Command, Idempotent,
         codec::{canonical, field_fingerprints},
@@ -78,8 +79,11 @@ async fn call<C: Command>(
         Err(SendError::Rejected(rejection)) => Err(rejection),
         Err(SendError::KeyReused) => return Err(changed(name)),
         Err(error) => {
-            let has_failed =
-                matches!(error, SendError::Invalid(_) | SendError::Undecodable(_) | SendError::Faulted(_));
+            let has_failed = match &error {
+                // A reply has only the text of a fault, which says whether the handler lost its store.
+                SendError::Faulted(text) => !text.starts_with(&StoreError::unavailable("").to_string()),
+                error => matches!(error, SendError::Invalid(_) | SendError::Undecodable(_)),
+            };
             let fault = NoAnswer { step: name.to_owned(), source: error.to_string().into() };
             return Err(if has_failed { Fault::new(fault) } else { Fault::away(fault) });
         }

@@ -190,6 +190,9 @@ where
         value.map_err(|error| Fault::new(NoAnswer { step: name.to_owned(), source: error.into() }))
     };
     let (value, staged) = cx.staging_apart(name, work).await;
+    if let (Err(_), Some(is_outage)) = (&value, staged.is_outage) {
+        cx.recognize_outages(is_outage);
+    }
     let value = value.map_err(|fault| staged.mark_if_stale(fault))?;
     commit(step, StoredStep::new(name, &value)?, staged).await?;
     Ok(value)

@@ -4,6 +4,9 @@ use convoke_core::{
     BoxError,
     backend::{format::NewerFormat, store::StoreError},
 };
+use sqlx::error::DatabaseError;
+
+type AnyError = dyn std::error::Error + 'static;
 
 /// An error from preparing or reaching the database.
 ///
@@ -100,13 +103,13 @@ pub(crate) const NO_RESPONSE: &str = "the database is not responding";
 /// A pooler without a free server connection accepts clients, and leaves their statements waiting.
 pub(crate) const POOLER_HINT: &str =
     "if it is behind a pooler, the pool size may be too small (`default_pool_size` in PgBouncer)";
-/// SQLSTATEs that no handler causes by itself: the server is starting or stopping, its disk is full, or it is read-only.
-const OUTAGES: [&str; 6] = ["57P01", "57P02", "57P03", "08006", "53100", "25006"];
+/// SQLSTATEs that no handler causes by itself: the server is starting or stopping.
+const SERVER_DOWN: [&str; 4] = ["57P01", "57P02", "57P03", "08006"];
 /// What SQLite says when another connection writes, as primary codes.
 const LOCKED_IN_SQLITE: [i32; 2] = [5, 6];
 const READ_ONLY_IN_SQLITE: i32 = 8;
-/// What SQLite says when its file is read-only, and when its disk fails or is full.
-const OUTAGES_IN_SQLITE: [i32; 3] = [READ_ONLY_IN_SQLITE, 10, 13];
+/// What SQLite says when its disk fails or is full.
+const FULL_IN_SQLITE: [i32; 2] = [10, 13];
 
 pub(crate) fn cause(error: &sqlx::Error) -> ErrorCause {
     let sqlx::Error::Database(database) = error else {
@@ -125,7 +128,7 @@ pub(crate) fn cause(error: &sqlx::Error) -> ErrorCause {
     match &*code {
         "40001" | "40P01" => ErrorCause::SerializationFailure,
         code if ends_connection(error) || PASSING.contains(&code) => ErrorCause::Unavailable,
-        _ if has_sqlite_code(error, &LOCKED_IN_SQLITE) || has_sqlite_code(error, &OUTAGES_IN_SQLITE) => {
+        _ if has_sqlite_code(error, &LOCKED_IN_SQLITE) || is_full(error) || is_read_only(error) => {
             ErrorCause::Unavailable
         }
         _ => ErrorCause::Refused,
@@ -146,25 +149,32 @@ pub(crate) fn ends_connection(error: &sqlx::Error) -> bool {
     }
 }
 
-/// Returns `true` if a handler's statement failed because the database is down, full or read-only. Timeouts and locks are left
+/// Returns `true` if a statement of a `Tx` failed because the database is down, full or read-only. Timeouts and locks are left
 /// out, because the handler would probably cause them again.
-pub(crate) fn is_outage(error: &(dyn std::error::Error + 'static)) -> bool {
-    error.downcast_ref().is_some_and(|error: &sqlx::Error| {
-        matches!(error, sqlx::Error::Io(_))
-            || OUTAGES.contains(&&*code_of(error))
-            || has_sqlite_code(error, &OUTAGES_IN_SQLITE)
-    })
+pub(crate) fn is_outage(error: &AnyError) -> bool {
+    let is_down =
+        matches!(error.downcast_ref(), Some(sqlx::Error::Io(_))) || SERVER_DOWN.contains(&&*code_of(error));
+    is_down || is_full(error) || is_read_only(error)
+}
+
+pub(crate) fn is_full(error: &AnyError) -> bool {
+    code_of(error) == "53100" || has_sqlite_code(error, &FULL_IN_SQLITE)
+}
+
+/// Returns `true` if a write was rejected because the database, the connection or the transaction is read-only.
+pub(crate) fn is_read_only(error: &AnyError) -> bool {
+    code_of(error) == "25006" || has_sqlite_code(error, &[READ_ONLY_IN_SQLITE])
 }
 
 /// Returns `true` if SQLite's error has one of these primary codes. A SQLSTATE has five characters, and SQLite's codes have fewer.
-fn has_sqlite_code(error: &sqlx::Error, primary: &[i32]) -> bool {
+fn has_sqlite_code(error: &AnyError, primary: &[i32]) -> bool {
     let code = code_of(error);
     code.len() < 5 && code.parse::<i32>().is_ok_and(|code| primary.contains(&(code & 0xff)))
 }
 
 /// Returns `true` if Postgres rejected a prepared statement because the columns of its result have changed.
-pub(crate) fn is_stale_statement(error: &(dyn std::error::Error + 'static)) -> bool {
-    error.downcast_ref().and_then(sqlx::Error::as_database_error).is_some_and(|error| {
+pub(crate) fn is_stale_statement(error: &AnyError) -> bool {
+    database_error(error).is_some_and(|error| {
         // The code stands for any unsupported feature, and the message may be translated.
         #[cfg(feature = "postgres")]
         if let Some(error) = error.try_downcast_ref::<sqlx::postgres::PgDatabaseError>()
@@ -177,8 +187,14 @@ pub(crate) fn is_stale_statement(error: &(dyn std::error::Error + 'static)) -> b
 }
 
 /// The database's code for the error, or an empty string.
-pub(crate) fn code_of(error: &sqlx::Error) -> Cow<'_, str> {
-    error.as_database_error().and_then(|error| error.code()).unwrap_or_default()
+pub(crate) fn code_of(error: &AnyError) -> Cow<'_, str> {
+    database_error(error).and_then(|error| error.code()).unwrap_or_default()
+}
+
+/// A transparent wrapper hides the `sqlx::Error`, so that only its boxed source is among a fault's causes.
+fn database_error(error: &AnyError) -> Option<&dyn DatabaseError> {
+    let boxed = || error.downcast_ref::<Box<dyn DatabaseError>>().map(|boxed| &**boxed);
+    error.downcast_ref().and_then(sqlx::Error::as_database_error).or_else(boxed)
 }
 
 /// The fix for an error that looks like an outage, but does not pass by itself.

@@ -4,20 +4,26 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicI64, Ordering},
+        atomic::{AtomicBool, AtomicI64, Ordering},
     },
     time::Duration,
 };
 
 use convoke_core::{
-    backend::{format::NewerFormat, store::StoreError},
+    backend::{format::NewerFormat, store::StoreError, sync::Mutex},
     health::{Finding, Severity},
 };
-use tokio::{sync::watch, time::Instant};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
 use tracing::warn;
 use uuid::Uuid;
 
-use super::{Lanes, lane::Access};
+use super::{
+    Lanes,
+    lane::{Access, close_connections},
+};
 use crate::{
     base::{
         error::{Error, outdated, store_error, unavailable},
@@ -37,6 +43,8 @@ const REFRESH_AFTER: Duration = Duration::from_millis(500);
 const VALID_FOR: Duration = Duration::from_millis(1500);
 /// How long the probe's row outlives the last probe.
 const RETENTION: Duration = Duration::from_secs(120);
+/// How long a check after a rejected write counts. It is longer than the pause before the handler runs again.
+const WRITABLE_FOR: Duration = Duration::from_secs(10);
 
 static WRITE: Statement = Statement::new(
     "INSERT INTO convoke_calls (call, keep_until) VALUES ($1, {now} + $2)
@@ -51,6 +59,10 @@ pub(crate) struct Probe {
     state: watch::Sender<ProbeState>,
     /// The oldest version that can run on the tables, as it was last read.
     oldest_version: AtomicI64,
+    /// True while the check after a handler's rejected write is running.
+    is_rechecking: AtomicBool,
+    /// The end of the latest such check, if the database was writable.
+    writable_at: Mutex<Option<Instant>>,
 }
 
 #[derive(Default)]
@@ -64,7 +76,13 @@ struct ProbeState {
 
 impl Probe {
     pub(crate) fn new() -> Self {
-        Self { row: Uuid::now_v7(), state: watch::Sender::default(), oldest_version: SCHEMA_VERSION.into() }
+        Self {
+            row: Uuid::now_v7(),
+            state: watch::Sender::default(),
+            oldest_version: SCHEMA_VERSION.into(),
+            is_rechecking: false.into(),
+            writable_at: Mutex::default(),
+        }
     }
 
     fn check_schema(&self) -> Result<(), NewerFormat> {
@@ -78,6 +96,25 @@ impl<D: SqlDatabase> Lanes<D> {
         let problem = self.problem().await;
         self.probe.check_schema()?;
         problem.map_or(Ok(()), |problem| Err(StoreError::unavailable(problem)))
+    }
+
+    /// Judges a handler's write that was rejected as read-only, and starts a check for the next one. Returns `false` if the
+    /// previous check found the database writable, as it does if the handler's own transaction is read-only.
+    pub(crate) fn may_be_read_only(self: &Arc<Self>) -> bool {
+        let writable_at = *self.probe.writable_at.lock();
+        if !self.probe.is_rechecking.swap(true, Ordering::Relaxed) {
+            tokio::spawn(Arc::clone(self).recheck());
+        }
+        writable_at.is_none_or(|at| at.elapsed() > WRITABLE_FOR)
+    }
+
+    async fn recheck(self: Arc<Self>) {
+        let is_writable = self.checked().await.is_ok() && self.write_probe().await.is_ok();
+        // A connection can stay read-only after the database has recovered. The rejected one may not be idle yet.
+        let _ = timeout(D::ANSWER_TIMEOUT, close_connections(&self.pool)).await; // the next check gets the busy ones
+        *self.probe.writable_at.lock() = is_writable.then(Instant::now);
+        sleep(REFRESH_AFTER).await;
+        self.probe.is_rechecking.store(false, Ordering::Relaxed);
     }
 
     /// Waits until the database has passed its checks. No statement may run before, because a pooler could mix statements up.

@@ -10,7 +10,11 @@ use convoke_core::{
 };
 
 use super::Stores;
-use crate::{base::error::is_outage, database::SqlDatabase, records::claims};
+use crate::{
+    base::error::{is_full, is_read_only},
+    database::SqlDatabase,
+    records::claims,
+};
 
 impl<D: SqlDatabase> IdempotencyStore for Stores<D> {
     fn name(&self) -> &'static str {
@@ -80,9 +84,9 @@ impl<D: SqlDatabase> IdempotencyStore for Stores<D> {
         Box::pin(self.findings_for(profile))
     }
 
-    /// A pool reports a server that is down as a timeout. The handler holds no `Tx`, so it has not exhausted the pool itself.
+    /// The handler holds no `Tx`, so a lost connection or a pool's timeout may be that of an unrelated database.
     fn is_outage(&self, error: &(dyn std::error::Error + 'static)) -> bool {
-        is_outage(error) || matches!(error.downcast_ref(), Some(sqlx::Error::PoolTimedOut))
+        is_full(error) || is_read_only(error) && self.inner.lanes.may_be_read_only()
     }
 
     fn flush(&self) -> BoxFuture<'_, ()> {

@@ -114,6 +114,27 @@ async fn connections_to_a_server_that_only_reads_are_given_up() {
 }
 
 #[tokio::test]
+async fn a_pool_recovers_after_a_read_only_phase_and_a_read_only_transaction_is_no_outage() {
+    let Some(server) = PostgresServer::start_or_skip("a read-only phase").await else { return };
+    let pool = PgPoolOptions::new().max_connections(1).connect(&server.url()).await.expect("it responds");
+    let stores = stores(&pool).await;
+    let write = "DELETE FROM convoke_claims";
+    // The connection is now like one that was opened while the database was read-only.
+    pool.execute("SET default_transaction_read_only = on").await.expect("the setting");
+    let rejected = pool.execute(write).await.expect_err("it may not write");
+    // A transparent wrapper shows only the source.
+    assert!(stores.is_outage(std::error::Error::source(&rejected).expect("a source")));
+    eventually("the pool has a new connection", async || pool.execute(write).await).await;
+
+    let mut own = pool.begin_with("BEGIN READ ONLY").await.expect("a transaction");
+    let rejected = own.execute(write).await.expect_err("it may not write");
+    own.rollback().await.expect("it ends");
+    eventually("the handler is at fault", async || !stores.is_outage(&rejected)).await;
+    assert!(!stores.is_outage(&sqlx::Error::PoolTimedOut), "it may be another database's");
+    assert!(!stores.is_outage(&sqlx::Error::Io(std::io::ErrorKind::ConnectionReset.into())));
+}
+
+#[tokio::test]
 async fn an_outcome_is_stored_while_claims_hold_all_their_connections() {
     let test = "an_outcome_is_stored_while_claims_hold_all_their_connections";
     let Some(server) = PostgresServer::start_or_skip(test).await else { return };

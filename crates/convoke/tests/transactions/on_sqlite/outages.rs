@@ -66,11 +66,29 @@ async fn in_step(write: Write, cx: &Context, State(failed): State<HasFailed>) ->
     Ok(())
 }
 
+#[derive(Debug, Clone, Serialize, Deserialize, Command)]
+#[command(name = "outages.write-once.v1", idempotent)]
+struct WriteOnce {
+    write: Write,
+}
+
+#[handler]
+async fn called(once: WriteOnce, mut tx: Tx<Sqlite>, State(failed): State<HasFailed>) -> Outcome<WriteOnce> {
+    Ok(insert(once.write, failed, &mut tx).await?)
+}
+
+#[handler(attempts = 1)]
+async fn in_call(write: Write, cx: &Context) -> Outcome<Write> {
+    cx.call(WriteOnce { write }).await??;
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_or_read_only_database_uses_no_attempt_in_a_tx_a_step_or_on_the_pool() {
     for is_full in [true, false] {
         let app = || App::new("outages");
-        for app in [app().function(in_tx), app().function(on_pool), app().function(in_step)] {
+        let calling = app().function(in_call).function(called);
+        for app in [app().function(in_tx), app().function(on_pool), app().function(in_step), calling] {
             let (folder, failed) = (tempfile::tempdir().unwrap(), HasFailed::default());
             let database =
                 Database::connect(&format!("sqlite://{}/a.db", folder.path().display())).await.unwrap();
