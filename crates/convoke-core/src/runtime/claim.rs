@@ -10,7 +10,7 @@ mod turn;
 
 use std::sync::{
     Arc,
-    atomic::{AtomicBool, Ordering},
+    atomic::{AtomicBool, AtomicU32, Ordering},
 };
 
 use tracing::warn;
@@ -30,8 +30,8 @@ pub(crate) use lease::{Lease, Leases};
 pub(crate) use owned::OwnedClaim;
 pub(crate) use turn::{Grant, NoTurn, Turn, Waiter};
 
-/// The number of leases that one delivery may lose after its handler started. A lease that is lost while the
-/// message only waits does not count.
+/// The number of attempts in a row that may lose their lease. A lease that is lost while the message only waits does not
+/// count.
 const LOST_LEASES_MAX: u32 = 10;
 
 /// A message that must complete once per key.
@@ -43,8 +43,15 @@ pub(crate) struct ClaimedMessage<'a> {
     pub(crate) body: &'a dyn MessageBody,
     pub(crate) incoming: &'a Incoming,
     pub(crate) waiter: Waiter,
-    /// True if the handler has started under the current claim.
-    pub(crate) has_run: &'a AtomicBool,
+    pub(crate) lost: &'a LostLeases,
+}
+
+/// Counts a message's attempts towards [`LOST_LEASES_MAX`].
+#[derive(Default)]
+pub(crate) struct LostLeases {
+    /// True if losing the current lease would waste an attempt.
+    has_run: AtomicBool,
+    count: AtomicU32,
 }
 
 /// The result of [`ClaimedMessage::run`].
@@ -75,7 +82,7 @@ impl<'a> ClaimedMessage<'a> {
         let mut fingerprint = self.fingerprint;
         let mut others =
             endpoint.other_fingerprints(fingerprint, self.body, self.incoming, &node.config.limits);
-        let (mut conflicts, mut lost) = (Conflicts::default(), 0);
+        let (mut conflicts, LostLeases { has_run, count }) = (Conflicts::default(), self.lost);
         loop {
             let claim = Claim {
                 owner: Uuid::nil(),
@@ -96,15 +103,15 @@ impl<'a> ClaimedMessage<'a> {
             };
             let claim = OwnedClaim::new(self, grant, fingerprint);
             // Checked under the claim, because whoever took the last lease may have finished the work.
-            if lost == LOST_LEASES_MAX {
+            if count.load(Ordering::Relaxed) == LOST_LEASES_MAX {
                 claim.release().await;
-                return ClaimEnd::Unrecorded { fault: lost_too_often(), attempts: lost };
+                return ClaimEnd::Unrecorded { fault: lost_too_often(), attempts: LOST_LEASES_MAX };
             }
-            self.has_run.store(false, Ordering::Relaxed);
+            has_run.store(false, Ordering::Relaxed);
             match attempt(claim).await {
                 Ok(ran) => return ClaimEnd::Ran(ran),
                 Err(CommitError::Fenced) => {
-                    lost += u32::from(self.has_run.load(Ordering::Relaxed));
+                    count.fetch_add(has_run.load(Ordering::Relaxed).into(), Ordering::Relaxed);
                     self.report_lost_lease();
                 }
                 Err(CommitError::Conflict) if conflicts.allow_rerun() => {}

@@ -109,7 +109,9 @@ impl SharedLimits {
         let next = self.schedule.as_ref().zip(due).and_then(|(schedule, due)| schedule.next_after(due));
         let (now, mut last_run) = (delivery.cx.node_inner().transport.timestamp(), self.last_tick_run.lock());
         let is_replaced = next.is_some_and(|next| next <= now && (asked < next || *last_run > due));
-        let may_run = !is_replaced || delivery.cx.is_replayed();
+        // An open circuit gets no later tick, and needs this one for its trials.
+        let is_trial = delivery.cx.endpoint().circuit.job_room().is_some();
+        let may_run = !is_replaced || is_trial || delivery.cx.is_replayed();
         if may_run {
             *last_run = Some(now);
         }

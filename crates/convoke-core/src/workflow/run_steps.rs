@@ -416,12 +416,14 @@ impl Context {
         fault.step().map(str::to_owned).or_else(in_trail)
     }
 
-    /// Returns `true` if this attempt did the work of a step or, given `None`, all the work outside steps. A stored result says
-    /// nothing about the step's dependency. Names can differ between messages, so a whole run stands for any step.
-    pub(crate) fn got_past(&self, step: Option<&str>, is_completed: bool) -> bool {
-        let Some((step, steps)) = step.zip(self.used_steps()) else { return is_completed && step.is_none() };
-        let trail = steps.trail.lock();
-        trail.get(step).is_some_and(|step| step.has_run) || (is_completed && !trail.has_stored_results())
+    /// Returns `true` if this attempt ran the step to its result. A stored result says nothing about the step's dependency.
+    pub(crate) fn has_run_step(&self, name: &str) -> bool {
+        self.used_steps().is_some_and(|steps| steps.trail.lock().get(name).is_some_and(|step| step.has_run))
+    }
+
+    /// Returns `true` if this attempt used stored results, and finished no new step.
+    pub(crate) fn only_replayed_steps(&self) -> bool {
+        !self.got_on() && self.used_steps().is_some_and(|steps| steps.trail.lock().has_stored_results())
     }
 }
 

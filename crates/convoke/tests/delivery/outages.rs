@@ -1,6 +1,8 @@
 //! In edition 2027, a handler waits for an outage to end, and dead-letters only the messages that are the problem.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod evidence;
+mod interruptions;
 #[cfg(feature = "nats")]
 mod on_nats;
 
@@ -174,10 +176,10 @@ async fn jobs_that_time_out_wait_for_the_outage_to_end() {
     let node = app(&provider).function(job).start().await.unwrap();
     enqueue(&node, 0..10).await;
     sleep(30 * MINUTE).await;
-    assert!(provider.state().calls.len() <= 10 + 60, "one trial runs at a time");
+    assert!(provider.state().calls.len() <= 10 + 30 * 12, "a trial starts every five seconds");
     assert_eq!(problems(&node).await.0, ["handler_failing"]);
     provider.state().is_down = false;
-    sleep(MINUTE).await;
+    sleep(MINUTE + 10 * SECOND).await; // a timeout and a backoff
     assert_eq!((provider.accepted(), dead_letters(&node).await), (10, 0));
 }
 

@@ -7,8 +7,6 @@ use tokio::time::Instant;
 const BLAMED_MAX: Duration = Duration::from_mins(8);
 /// The most time that one counted failure adds, so that it takes at least five of them.
 const BLAMED_PER_FAILURE_MAX: Duration = Duration::from_secs(100);
-/// Counted failures are forgotten after this long without another, so that rare successes in a long outage do not add up.
-const FORGOTTEN_AFTER: Duration = Duration::from_mins(10);
 
 /// A message that has failed and will be tried again. Its instants are on the circuit's clock.
 #[derive(Debug)]
@@ -21,6 +19,7 @@ pub(super) struct FailingMessage {
     pub(super) step: Option<String>,
     /// The number of its latest failure in the circuit's sequence.
     pub(super) failure: u64,
+    pub(super) failed_at: Instant,
     pub(super) since: Instant,
     /// True if an attempt that started after its latest failure has succeeded.
     pub(super) was_passed: bool,
@@ -45,6 +44,7 @@ impl FailingMessage {
             error: String::new(),
             step: None,
             failure: 0,
+            failed_at: now,
             since: now,
             was_passed: false,
             is_suspect: false,
@@ -65,12 +65,17 @@ impl FailingMessage {
         }
         self.began_alone |= self.failures == 2 && is_closed;
         let gap = now - std::mem::replace(&mut self.last_counted, now);
-        if gap > FORGOTTEN_AFTER {
-            (self.counted, self.blamed_for) = (0, Duration::ZERO);
-        }
         self.counted += 1;
         self.blamed_for += gap.min(BLAMED_PER_FAILURE_MAX);
         self.counted >= attempts_max || self.blamed_for >= BLAMED_MAX
+    }
+
+    /// Follows a success of another message. After a long outage, the counted failures are forgotten.
+    pub(super) fn leave_streak(&mut self, was_long_outage: bool) {
+        self.is_in_streak = false;
+        if was_long_outage {
+            (self.counted, self.blamed_for) = (0, Duration::ZERO);
+        }
     }
 
     /// Returns `true` if it would probably be a dead letter by now, had other messages found room to succeed.

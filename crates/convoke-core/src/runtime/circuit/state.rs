@@ -18,6 +18,10 @@ const RETRIES_COUNT_AFTER: Duration = Duration::from_secs(2);
 const FAILING_AFTER: Duration = Duration::from_secs(30);
 /// The shortest time between the starts of two trials.
 const TRIAL_EVERY: Duration = Duration::from_secs(1);
+/// A trial that is still running delays the next one by this much more. It may be slow, or wait for a key or a rate.
+const RUNNING_TRIAL_DELAYS: Duration = Duration::from_secs(4);
+/// Counted failures are forgotten after an outage of this length, so that rare successes in a long one do not add up.
+const FORGOTTEN_AFTER: Duration = Duration::from_mins(10);
 /// After an outage, concurrency doubles with each round of successes, and at least this often.
 const DOUBLES_EVERY: Duration = Duration::from_secs(3);
 /// The concurrency at which the circuit closes, as a power of two.
@@ -46,7 +50,7 @@ pub(super) struct CircuitState {
 enum Phase {
     #[default]
     Closed,
-    /// One trial runs at a time. Each [`Stage`] lets a message pass at its instant.
+    /// Only trials run. Each [`Stage`] lets a message pass at its instant.
     Open([Instant; 2]),
     Recovering {
         since: Instant,
@@ -157,7 +161,9 @@ impl CircuitState {
             (Phase::Open(next), Stage::Claim) => {
                 self.first(Stage::Attempt).is_none_or(|first| first.runs > 0).then_some(next[stage as usize])
             }
-            (Phase::Open(next), Stage::Attempt) => (self.running == 0).then_some(next[stage as usize]),
+            (Phase::Open(next), Stage::Attempt) => {
+                Some(next[stage as usize] + RUNNING_TRIAL_DELAYS * u32::from(self.running > 0))
+            }
             (_, Stage::Attempt) if self.recovery_limit().is_some_and(|limit| self.running >= limit) => {
                 Some(now + TRIAL_EVERY)
             }
@@ -193,12 +199,20 @@ impl CircuitState {
         }
     }
 
-    /// Records an attempt that started at the number `started`, and did the work of the steps that `got_past` accepts.
-    /// Returns `true` if that is a success for the circuit.
-    pub(super) fn succeeded(&mut self, started: u64, got_past: impl Fn(Option<&str>) -> bool) -> bool {
-        let mut is_success = self.failing.is_empty();
+    /// Records an attempt that passed the circuit at the number `started`. `got_past` says whether it ran a workflow step or,
+    /// given `None`, all the code outside steps. Returns `true` if that is a success for the circuit, as it always is if the
+    /// attempt completed and `did_work`.
+    pub(super) fn succeeded(
+        &mut self,
+        started: u64,
+        timeout: Duration,
+        did_work: bool,
+        got_past: impl Fn(Option<&str>) -> bool,
+    ) -> bool {
+        let (now, mut is_success) = (self.clock(), did_work || self.failing.is_empty());
         for message in self.failing.values_mut().filter(|message| got_past(message.step.as_deref())) {
-            message.was_passed |= message.failure <= started;
+            // Behind a backlog, the handler starts long after it has passed the circuit, but no earlier than `timeout` ago.
+            message.was_passed |= message.failure <= started || now - message.failed_at > timeout;
             is_success = true;
         }
         if is_success {
@@ -211,8 +225,9 @@ impl CircuitState {
     }
 
     fn end_streak(&mut self) {
-        if self.streak.take().is_some() {
-            self.failing.values_mut().for_each(|message| message.is_in_streak = false);
+        if let Some(streak) = self.streak.take() {
+            let was_long_outage = self.is_open() && self.clock() - streak.since > FORGOTTEN_AFTER;
+            self.failing.values_mut().for_each(|message| message.leave_streak(was_long_outage));
         }
         if self.is_open() {
             self.phase = Phase::Recovering { since: self.clock(), successes: 0 };

@@ -7,14 +7,12 @@ use std::{
 use tokio::sync::Notify;
 use tracing::info;
 
-use super::{
-    HandlerCircuit, Stage,
-    failing::FailingMessage,
-    state::{CircuitState, WaitingMessage},
-};
+use super::{HandlerCircuit, Stage, failing::FailingMessage, state::WaitingMessage};
 use crate::{
-    backend::transport::Incoming, base::test_clock::Timer, config::edition::ATTEMPTS_2027,
-    runtime::dispatch::EndpointServer,
+    backend::transport::Incoming,
+    base::test_clock::Timer,
+    config::edition::ATTEMPTS_2027,
+    runtime::{context::Context, dispatch::EndpointServer},
 };
 
 /// The interval between the log lines about one outage of one handler.
@@ -132,14 +130,25 @@ impl<'a> TrackedMessage<'a> {
         }
     }
 
-    /// Reports an attempt that made progress. `got_past` says whether it did the work of a workflow step or, given `None`, all
-    /// the work outside steps. A message that got past its own failure starts afresh.
-    pub(crate) fn progressed(&self, got_past: impl Fn(Option<&str>) -> bool) {
+    /// Gives up the message's turn, or its place in the queue, after its attempt or its wait was cancelled.
+    pub(crate) fn leave_queue(&mut self) {
+        self.end_attempt(false);
+        if self.id != 0 {
+            self.circuit().change(|state| state.waiters.retain(|waiter| waiter.id != self.id));
+        }
+    }
+
+    /// Reports an attempt that completed or finished a step. A message that got past its own failure starts afresh.
+    pub(crate) fn progressed(&self, cx: &Context, is_completed: bool) {
         if !self.circuit().is_engaged() {
             return;
         }
+        let did_work = is_completed && !cx.only_replayed_steps();
+        let got_past = |step: Option<&str>| step.map_or(is_completed, |step| cx.has_run_step(step));
         let has_recovered = self.circuit().change(|state| {
-            let has_recovered = state.was_logged() & state.succeeded(self.started, &got_past);
+            let timeout = self.server.endpoint.timeout;
+            let has_recovered =
+                state.was_logged() & state.succeeded(self.started, timeout, did_work, got_past);
             state.failing.remove(&self.id);
             has_recovered
         });
@@ -148,15 +157,25 @@ impl<'a> TrackedMessage<'a> {
         }
     }
 
-    /// Reports a failed attempt of the message named `shown`, in a workflow `step` or outside steps.
+    /// Shows in health that the message named `shown` has failed, in a workflow `step` or outside steps.
+    pub(crate) fn report_failure(&mut self, shown: String, step: Option<String>, error: String) {
+        let (circuit, id) = (self.circuit(), self.id());
+        circuit.change(|state| {
+            let now = state.clock();
+            let message =
+                state.failing.entry(id).or_insert(FailingMessage::new(shown, self.incoming.stored, now));
+            (message.step, message.error) = (step, error);
+            (message.failure, message.failed_at) = (circuit.next_number(), now);
+        });
+    }
+
+    /// Reports a failed attempt, and counts it.
     pub(crate) fn failed(&mut self, shown: String, step: Option<String>, error: String) -> Verdict {
-        let (circuit, id, is_patient) = (self.circuit(), self.id(), self.is_patient());
+        self.report_failure(shown, step, error);
+        let (circuit, id, is_patient) = (self.circuit(), self.id, self.is_patient());
         let (attempts_max, in_flight_max) =
             (self.server.endpoint.attempts_max, self.server.node.config.in_flight_max);
-        circuit.change(|state: &mut CircuitState| {
-            let first = FailingMessage::new(shown, self.incoming.stored, state.clock());
-            let message = state.failing.entry(id).or_insert(first);
-            (message.step, message.error, message.failure) = (step, error, circuit.next_number());
+        circuit.change(|state| {
             if !is_patient {
                 Verdict::Retry
             } else if state.failed(id, attempts_max, in_flight_max) {
@@ -172,12 +191,9 @@ impl<'a> TrackedMessage<'a> {
 
 impl Drop for TrackedMessage<'_> {
     fn drop(&mut self) {
-        self.end_attempt(false);
+        self.leave_queue();
         if self.id != 0 {
-            self.circuit().change(|state| {
-                state.waiters.retain(|waiter| waiter.id != self.id);
-                state.failing.remove(&self.id);
-            });
+            self.circuit().change(|state| state.failing.remove(&self.id));
         }
     }
 }

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{debug, warn};
 use uuid::Uuid;
 
-use super::{ClaimedMessage, Lease, Waiter, turn::Grant};
+use super::{ClaimedMessage, Lease, LostLeases, Waiter, turn::Grant};
 use crate::{
     backend::{
         outbox::CompletionRecord,
@@ -34,7 +34,7 @@ pub(crate) struct OwnedClaim<'a> {
     server: &'a EndpointServer,
     waiter: Waiter,
     lease: Lease,
-    has_run: &'a AtomicBool,
+    lost: &'a LostLeases,
     pub(crate) key: &'a ClaimKey,
     pub(crate) holder: ClaimHolder,
     /// When the claim was requested.
@@ -63,15 +63,21 @@ impl Drop for RunWitness<'_> {
 
 impl<'a> OwnedClaim<'a> {
     pub(super) fn new(message: &ClaimedMessage<'a>, grant: Grant, fingerprint: u128) -> Self {
-        let ClaimedMessage { server, key, waiter, has_run, .. } = *message;
+        let ClaimedMessage { server, key, waiter, lost, .. } = *message;
         let Grant { holder, since, message_id, attempt } = grant;
         let lease = server.node.leases.hold(key.clone(), grant, server.endpoint.timeout);
-        Self { server, waiter, lease, has_run, key, holder, since, attempt, message_id, fingerprint }
+        Self { server, waiter, lease, lost, key, holder, since, attempt, message_id, fingerprint }
     }
 
     /// Watches a run that is about to begin in this context.
     pub(crate) fn witness<'r>(&'r self, cx: &'r Context) -> RunWitness<'r> {
-        RunWitness { has_run: self.has_run, cx, attempts_before: cx.attempt() }
+        RunWitness { has_run: &self.lost.has_run, cx, attempts_before: cx.attempt() }
+    }
+
+    /// Notes that an attempt has kept its lease to its end, and that the message now waits for the next one.
+    pub(crate) fn note_lease_kept(&self) {
+        self.lost.has_run.store(false, Ordering::Relaxed);
+        self.lost.count.store(0, Ordering::Relaxed);
     }
 
     /// Runs `work`, and cancels it with [`CommitError::Fenced`] if the lease is lost.

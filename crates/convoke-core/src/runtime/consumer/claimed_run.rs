@@ -5,15 +5,17 @@ use bytes::Bytes;
 use tracing::warn;
 
 use super::{
-    ConsumerHandlers, HandlerWork, NodeCheckpoint, RecordedIn, WorkDone, retry::RunsEnded,
+    ConsumerHandlers, HandlerWork, NodeCheckpoint, RecordedIn, WorkDone,
+    retry::{Reruns, RunsEnded},
     survival::has_survived,
 };
 use crate::{
     backend::store::{ClaimKey, StoredOutcome},
+    base::sync::Mutex,
     message::outcome::Fault,
     runtime::{
         circuit::{Stage, TrackedMessage},
-        claim::{ClaimEnd, ClaimedMessage, OwnedClaim, Waiter},
+        claim::{ClaimEnd, ClaimedMessage, LostLeases, OwnedClaim, Waiter},
         outbox::CommitError,
     },
     workflow::{self, DeadStage, EndedSteps, WAITED_RETENTION},
@@ -33,6 +35,8 @@ struct ClaimedRun<'a> {
     work: &'a HandlerWork,
     /// A group's claims also count crashes, and last as long as the stream keeps the event.
     in_group: bool,
+    /// The runs under a lost lease, which the next claim continues.
+    interrupted: Mutex<Option<Box<Reruns<'a>>>>,
 }
 
 /// Runs a group's handler. It completes once per event, over all nodes of the group.
@@ -43,7 +47,7 @@ pub(super) async fn run_in_group(consumer: &ConsumerHandlers, group: &str, work:
         scope: format!("{}:{}:{group}:{}", identity.namespace, identity.service, work.title()),
         key: work.arrived.incoming.envelope.id().to_string(),
     };
-    ClaimedRun { consumer, work, in_group: true }.run(key, 0).await
+    ClaimedRun::new(consumer, work, true).run(key, 0).await
 }
 
 /// Runs an enqueued command on this node. It takes the same claim as a sent command, so a key runs once either way.
@@ -59,7 +63,7 @@ pub(super) async fn run_job(consumer: &ConsumerHandlers, work: &HandlerWork) -> 
         Err(error) => return reject(error.to_string()).await,
     };
     let key = node.claim_key(endpoint.info.name, &incoming.envelope);
-    ClaimedRun { consumer, work, in_group: false }.run(key, fingerprint).await
+    ClaimedRun::new(consumer, work, false).run(key, fingerprint).await
 }
 
 /// Runs a node's own handler for a replay. The checkpoint counts a dead-lettered event as done, so a claim records the replay.
@@ -83,10 +87,14 @@ pub(super) async fn run_replay(
         scope: format!("{}:{}:{}:replay:{handler}", identity.namespace, identity.service, identity.node),
         key: arrived.incoming.envelope.id().to_string(),
     };
-    ClaimedRun { consumer, work, in_group: false }.run(key, 0).await
+    ClaimedRun::new(consumer, work, false).run(key, 0).await
 }
 
-impl ClaimedRun<'_> {
+impl<'a> ClaimedRun<'a> {
+    fn new(consumer: &'a ConsumerHandlers, work: &'a HandlerWork, in_group: bool) -> Self {
+        Self { consumer, work, in_group, interrupted: Mutex::new(None) }
+    }
+
     async fn run(&self, key: ClaimKey, fingerprint: u128) -> WorkDone {
         let (dead_letters, work) = (&self.consumer.dead_letters, self.work);
         let incoming = &*work.arrived.incoming;
@@ -102,7 +110,7 @@ impl ClaimedRun<'_> {
             body: &*work.body,
             incoming,
             waiter: Waiter::Stream,
-            has_run: &false.into(),
+            lost: &LostLeases::default(),
         };
         match message.run(|claim| self.run_claimed(claim)).await {
             ClaimEnd::Ran(done) => done,
@@ -126,7 +134,8 @@ impl ClaimedRun<'_> {
         let (arrived, handler) = (&work.arrived, work.title());
         // The broker counts other messages' deliveries. In a group, its count restarts whenever a partition changes its reader.
         let claims_max = CLAIMS_MAX.saturating_mul(arrived.replays().saturating_add(1));
-        let is_suspect = self.in_group && claim.attempt > claims_max;
+        let interrupted = self.interrupted.lock().take();
+        let is_suspect = self.in_group && claim.attempt > claims_max && interrupted.is_none();
         let ended = if is_suspect && !claim.guard(Box::pin(has_survived(node, &claim))).await? {
             let error = format!(
                 "it was started {} times and never finished: each node that took it crashed, hung or was restarted",
@@ -134,7 +143,9 @@ impl ClaimedRun<'_> {
             );
             RunsEnded::GaveUp { fault: Fault::new(error), attempts: 0 }
         } else {
-            claim.guard(retries.run(work, RecordedIn::Claim(&claim))).await?
+            let mut reruns = interrupted.map_or_else(|| Reruns::new(work), |reruns| *reruns);
+            let ended = claim.guard(retries.resume(work, RecordedIn::Claim(&claim), &mut reruns)).await;
+            ended.inspect_err(|_| *self.interrupted.lock() = Some(reruns.interrupt()))?
         };
         // A dead letter is not an outcome: its replay runs under the same key.
         let done = match ended {

@@ -32,6 +32,8 @@ use crate::{
 
 /// The shortest delay of a postponed message, so that a delay of zero is not a busy loop.
 const POSTPONEMENT_MIN: Duration = Duration::from_millis(100);
+/// Health reports a message after this many runs that met an unavailable store, because the store's probe may still succeed.
+const OUTAGES_REPORTED_AT: u32 = 10;
 
 /// Runs the handlers of one subscription, and decides after each failure whether and when to try again.
 pub(super) struct RetryLoop {
@@ -66,8 +68,8 @@ pub(super) enum RunsEnded {
 }
 
 /// The runs of a message that have ended without an outcome on this node.
-#[derive(Default)]
-struct Reruns {
+pub(super) struct Reruns<'a> {
+    tracked: TrackedMessage<'a>,
     /// The failed runs.
     attempts: u32,
     /// The runs that met an unavailable store.
@@ -76,9 +78,32 @@ struct Reruns {
     stalled_since: Option<Instant>,
     /// True once the claim is known not to have crashed the node.
     has_survived: bool,
+    /// True if the latest run began while the node rejected commands and queries, because it was replaying its views.
+    began_in_replay: bool,
+    /// True if the next run waits for the end of that replay.
+    awaits_replay: bool,
 }
 
-impl Reruns {
+impl<'a> Reruns<'a> {
+    pub(super) fn new(work: &'a HandlerWork) -> Self {
+        Self {
+            tracked: TrackedMessage::new(&work.server, &work.arrived.incoming),
+            attempts: 0,
+            outages: 0,
+            stalled_since: None,
+            has_survived: false,
+            began_in_replay: false,
+            awaits_replay: false,
+        }
+    }
+
+    /// Keeps the runs for the next claim. The wait for that claim must not hold up other messages.
+    pub(super) fn interrupt(mut self) -> Box<Self> {
+        self.tracked.leave_queue();
+        self.has_survived = false;
+        Box::new(self)
+    }
+
     fn stalled_for(&self, circuit: &HandlerCircuit) -> Duration {
         self.stalled_since.map(|since| circuit.clock() - since).unwrap_or_default()
     }
@@ -113,12 +138,21 @@ impl RetryLoop {
     /// Runs the handler until it returns an outcome or its attempts are used up. Only runs that faulted are attempts.
     /// Under a claim, each run sees the message ID of the key's first claim.
     pub(super) async fn run(&self, work: &HandlerWork, record: RecordedIn<'_>) -> RunsEnded {
+        self.resume(work, record, &mut Reruns::new(work)).await
+    }
+
+    /// Like [`run`](Self::run), after the runs in `reruns`.
+    pub(super) async fn resume(
+        &self,
+        work: &HandlerWork,
+        record: RecordedIn<'_>,
+        reruns: &mut Reruns<'_>,
+    ) -> RunsEnded {
         let (node, endpoint) = (&self.node, work.endpoint());
-        let mut reruns = Reruns::default();
-        let mut tracked = TrackedMessage::new(&work.server, &work.arrived.incoming);
-        while !node.is_stopping() && tracked.turn(Stage::Attempt).await {
-            if endpoint.admit_run(node).is_err() {
-                tracked.end_attempt(false);
+        while !node.is_stopping() && reruns.tracked.turn(Stage::Attempt).await {
+            reruns.began_in_replay = node.is_replaying() && !endpoint.info.options.view;
+            if endpoint.admit_run(node).is_err() || (reruns.awaits_replay && reruns.began_in_replay) {
+                reruns.tracked.end_attempt(false);
                 Box::pin(node.pause(AWAY_PAUSE)).await; // the outbox is full, or a read model is not ready
                 continue;
             }
@@ -134,7 +168,7 @@ impl RetryLoop {
             let witness = if let RecordedIn::Claim(claim) = record { Some(claim.witness(&cx)) } else { None };
             let delivered = endpoint.run(node, Delivery { body: work.body.clone(), cx: cx.clone() }).await;
             drop(witness);
-            report_progress(&tracked, &cx, &delivered);
+            report_progress(reruns, &cx, &delivered);
             let delivered = match delivered {
                 // It was cancelled, which is not an attempt.
                 Err(_) if fence.is_some_and(|fence| !node.leads_in(fence.term)) => {
@@ -155,7 +189,7 @@ impl RetryLoop {
                     node.failing.works(work.title());
                     work.count_delivered();
                     if answer.is_rejected() {
-                        tracked.end_attempt(true);
+                        reruns.tracked.end_attempt(true);
                         Box::pin(cx.withdraw_lost_waits()).await;
                     }
                     return RunsEnded::Answered(
@@ -165,7 +199,7 @@ impl RetryLoop {
                         cx.exclusive.get().cloned(),
                     );
                 }
-                end => self.decide_rerun(end, &cx, work, &mut reruns, &mut tracked),
+                end => self.decide_rerun(end, &cx, work, reruns),
             };
             if let ControlFlow::Break(RunsEnded::GaveUp { .. }) = next {
                 Box::pin(cx.withdraw_lost_waits()).await;
@@ -175,10 +209,13 @@ impl RetryLoop {
                 ControlFlow::Continue(pause) => pause,
                 ControlFlow::Break(ended) => return ended,
             };
-            Box::pin(spare_claim(work, record, &tracked, &mut reruns)).await;
+            if let RecordedIn::Claim(claim) = record {
+                claim.note_lease_kept();
+            }
+            Box::pin(spare_claim(work, record, reruns)).await;
             Box::pin(node.backoff_pause(work.title(), pause)).await;
         }
-        Box::pin(spare_claim(work, record, &tracked, &mut reruns)).await;
+        Box::pin(spare_claim(work, record, reruns)).await;
         RunsEnded::Stopping
     }
 
@@ -187,40 +224,33 @@ impl RetryLoop {
         end: AttemptEnd,
         cx: &Context,
         work: &HandlerWork,
-        reruns: &mut Reruns,
-        tracked: &mut TrackedMessage<'_>,
+        reruns: &mut Reruns<'_>,
     ) -> Next {
         if cx.got_on() {
-            *reruns = Reruns::default();
+            (reruns.attempts, reruns.outages, reruns.stalled_since) = (0, 0, None);
         }
         let next = match end {
             AttemptEnd::Completed(_) | AttemptEnd::NotAdmitted => {
-                tracked.end_attempt(false);
+                reruns.tracked.end_attempt(false);
                 return ControlFlow::Continue(AWAY_PAUSE);
             }
             AttemptEnd::Postponed(delay) => self.after_postponement(delay, work, reruns),
             AttemptEnd::StoreUnavailable(fault) => self.after_store_outage(&fault, work, reruns),
-            AttemptEnd::Failed(fault) => self.after_failure(fault, cx, work, reruns, tracked),
+            AttemptEnd::Failed(fault) => self.after_failure(fault, cx, work, reruns),
         };
-        tracked.end_attempt(true);
+        reruns.tracked.end_attempt(true);
         if let (ControlFlow::Continue(_), Some(metrics)) = (&next, &work.endpoint().metrics) {
             metrics.retries.add(1);
         }
         next
     }
 
-    fn after_failure(
-        &self,
-        fault: Fault,
-        cx: &Context,
-        work: &HandlerWork,
-        reruns: &mut Reruns,
-        tracked: &mut TrackedMessage<'_>,
-    ) -> Next {
+    fn after_failure(&self, fault: Fault, cx: &Context, work: &HandlerWork, reruns: &mut Reruns<'_>) -> Next {
         reruns.attempts = reruns.attempts.saturating_add(1);
-        let (endpoint, attempts, is_patient) = (work.endpoint(), reruns.attempts, tracked.is_patient());
+        let (endpoint, attempts, is_patient) =
+            (work.endpoint(), reruns.attempts, reruns.tracked.is_patient());
         if fault.is_poison() || (!is_patient && attempts >= endpoint.attempts_max) {
-            return self.give_up(fault, attempts, work);
+            return self.after_last_attempt(fault, work, reruns);
         }
         let (error, patience) = (joined(&fault.chain()), self.node.config.patience);
         if is_patient && !reruns.may_stall(Duration::ZERO, work) {
@@ -228,8 +258,8 @@ impl RetryLoop {
             return self.give_up(Fault::new(error), attempts, work);
         }
         let pause = fault.retry_after().unwrap_or_else(|| self.node.backoff(endpoint.backoff, attempts));
-        match tracked.failed(work.arrived.shown(), cx.failed_step(&fault), fault.to_string()) {
-            Verdict::Exhausted => return self.give_up(fault, attempts, work),
+        match reruns.tracked.failed(work.arrived.shown(), cx.failed_step(&fault), fault.to_string()) {
+            Verdict::Exhausted => return self.after_last_attempt(fault, work, reruns),
             Verdict::Retry => {
                 let again_in = Duration::from_millis(millis(pause)); // nobody reads nanoseconds
                 cx.log(|| warn!(attempts, ?again_in, error, "a handler failed; retrying"));
@@ -243,7 +273,18 @@ impl RetryLoop {
         ControlFlow::Continue(pause)
     }
 
-    fn after_postponement(&self, delay: Duration, work: &HandlerWork, reruns: &mut Reruns) -> Next {
+    /// The handler may have failed only because its own node was not ready, so it gets one more attempt after the replay.
+    fn after_last_attempt(&self, fault: Fault, work: &HandlerWork, reruns: &mut Reruns<'_>) -> Next {
+        if fault.is_poison() || !reruns.began_in_replay {
+            return self.give_up(fault, reruns.attempts, work);
+        }
+        let error = joined(&fault.chain());
+        work.log(|| warn!(error, "a handler failed; retrying once the views are replayed"));
+        reruns.awaits_replay = true;
+        ControlFlow::Continue(AWAY_PAUSE)
+    }
+
+    fn after_postponement(&self, delay: Duration, work: &HandlerWork, reruns: &mut Reruns<'_>) -> Next {
         let (delay, patience) = (delay.max(POSTPONEMENT_MIN), self.node.config.patience);
         if !reruns.may_stall(delay, work) {
             let error =
@@ -256,7 +297,7 @@ impl RetryLoop {
         ControlFlow::Continue(delay)
     }
 
-    fn after_store_outage(&self, fault: &Fault, work: &HandlerWork, reruns: &mut Reruns) -> Next {
+    fn after_store_outage(&self, fault: &Fault, work: &HandlerWork, reruns: &mut Reruns<'_>) -> Next {
         reruns.outages = reruns.outages.saturating_add(1);
         let (pause, patience) = (store_backoff(reruns.outages), self.node.config.patience);
         // It waits for an upgrade, however long that takes.
@@ -268,6 +309,9 @@ impl RetryLoop {
         if !reruns.may_stall(pause, work) {
             let error = format!("a store was unavailable for longer than `patience` ({patience:?}): {error}");
             return self.give_up(Fault::new(error), reruns.attempts, work);
+        }
+        if reruns.outages >= OUTAGES_REPORTED_AT {
+            reruns.tracked.report_failure(work.arrived.shown(), None, error.clone());
         }
         if let Some(messages) = self.node.outage_lines.delayed.count() {
             work.log(|| warn!(messages, error, "a handler's store is unavailable; messages are delayed"));
@@ -319,24 +363,20 @@ impl RetryLoop {
     }
 }
 
-/// Tells the circuit if the run completed or finished a step.
-fn report_progress(tracked: &TrackedMessage<'_>, cx: &Context, delivered: &Delivered) {
-    let is_completed = delivered.as_ref().is_ok_and(|answer| !answer.is_rejected());
+/// Tells the circuit if the handler completed or finished a step. A tick that a later one replaced has done neither.
+fn report_progress(reruns: &Reruns<'_>, cx: &Context, delivered: &Delivered) {
+    let is_completed =
+        cx.attempt() > reruns.attempts && delivered.as_ref().is_ok_and(|answer| !answer.is_rejected());
     if is_completed || cx.got_on() {
-        tracked.progressed(|step| cx.got_past(step, is_completed));
+        reruns.tracked.progressed(cx, is_completed);
     }
 }
 
 /// Keeps a group's claim from counting as a crash.
-async fn spare_claim(
-    work: &HandlerWork,
-    record: RecordedIn<'_>,
-    tracked: &TrackedMessage<'_>,
-    reruns: &mut Reruns,
-) {
+async fn spare_claim(work: &HandlerWork, record: RecordedIn<'_>, reruns: &mut Reruns<'_>) {
     if let RecordedIn::Claim(claim) = record
         && work.endpoint().info.options.group.is_some()
-        && tracked.is_patient()
+        && reruns.tracked.is_patient()
         && !std::mem::replace(&mut reruns.has_survived, true)
     {
         note_survived(&work.server.node, claim).await;

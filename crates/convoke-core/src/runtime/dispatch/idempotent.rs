@@ -21,7 +21,7 @@ use crate::{
         payload::{MessageBody, Payload},
     },
     runtime::{
-        claim::{ClaimEnd, ClaimedMessage, OwnedClaim, Waiter},
+        claim::{ClaimEnd, ClaimedMessage, LostLeases, OwnedClaim, Waiter},
         context::{Context, OutcomeRecord},
         dispatch::HandlerEndpoint,
         metrics::Repeat,
@@ -65,9 +65,8 @@ impl SentCommand<'_> {
             .fingerprint(body, incoming, &node.config.limits)
             .map_err(|error| DeliveryError::Undecodable(error.to_string()))?;
         let (message_id, waiter) = (incoming.envelope.id(), Waiter::Caller(self.deadline));
-        let has_run = &false.into();
-        let message =
-            ClaimedMessage { server, key, message_id, fingerprint, body, incoming, waiter, has_run };
+        let lost = &LostLeases::default();
+        let message = ClaimedMessage { server, key, message_id, fingerprint, body, incoming, waiter, lost };
         match message.run(|claim| self.attempt(claim)).await {
             ClaimEnd::Ran(served) => served,
             ClaimEnd::Done(outcome) => {
