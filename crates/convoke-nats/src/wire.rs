@@ -182,12 +182,32 @@ pub(crate) fn read(message: &Message) -> Result<ReadEnvelope, String> {
     let mut envelope = envelope.unwrap_or_default();
     add_what_was_added(headers, &mut envelope)?;
     if found.has_key_header {
-        key_header::read(&message.subject, headers, &mut envelope)?;
+        key_header::read(&message.subject, headers, &mut envelope);
     }
     Ok(ReadEnvelope { envelope, stranger, codec: found.codec(&message.payload)? })
 }
 
-/// The codec in which to reject a request that [`read`] failed on.
+/// Like [`read_stored`], but leaves out what is malformed. A dead letter needs the rest, because its replay runs with it.
+pub(crate) fn read_leniently(
+    message: &Message,
+    sequence: u64,
+    stored: std::time::SystemTime,
+) -> ReadEnvelope {
+    read_stored(message, sequence, stored).unwrap_or_else(|_| {
+        let headers = message.headers.clone().unwrap_or_default();
+        let found = FoundHeaders::look(&headers);
+        let sent = found.envelope.and_then(|text| Envelope::from_text(text).ok());
+        let stranger = sent.is_none();
+        let mut envelope = sent.unwrap_or_else(|| Envelope::with_id(id_of_stored(sequence, stored)));
+        let _ = add_what_was_added(&headers, &mut envelope);
+        if found.has_key_header {
+            key_header::read(&message.subject, &headers, &mut envelope);
+        }
+        ReadEnvelope { envelope, stranger, codec: codec_of_unreadable(message) }
+    })
+}
+
+/// The codec of a message that [`read`] failed on.
 pub(crate) fn codec_of_unreadable(message: &Message) -> Codec {
     let labelled =
         message.headers.as_ref().map(|headers| FoundHeaders::look(headers).codec(&message.payload));
@@ -245,7 +265,9 @@ fn shown(text: &str) -> String {
     text.chars().take(SHOWN_CHARS_MAX).collect()
 }
 
-fn add_what_was_added(headers: &HeaderMap, envelope: &mut Envelope) -> Result<(), String> {
+/// Adds every header that is valid, also if it fails.
+fn add_what_was_added(headers: &HeaderMap, envelope: &mut Envelope) -> Result<(), &'static str> {
+    let mut added = Ok(());
     for (name, values) in headers.iter() {
         let name: &str = name.as_ref();
         let Some(value) = values.first().map(|value| value.as_str()) else { continue };
@@ -254,10 +276,10 @@ fn add_what_was_added(headers: &HeaderMap, envelope: &mut Envelope) -> Result<()
         } else if name.eq_ignore_ascii_case(TRACESTATE) {
             envelope.tracestate = limit_tracestate(value).map(Box::from);
         } else if let Some(user) = name.strip_prefix(USER).or_else(|| name.strip_prefix("X-")) {
-            envelope.headers.insert(user, value)?;
+            added = added.and(envelope.headers.insert(user, value));
         }
     }
-    Ok(())
+    added
 }
 
 #[cfg(test)]
@@ -321,5 +343,19 @@ mod tests {
         let mut headers = HeaderMap::new();
         headers.insert("content-type", "text/plain");
         assert!(read(&message(None, Some(headers))).expect_err("unknown").contains("text/plain"));
+    }
+
+    #[test]
+    fn a_malformed_header_leaves_the_others_for_the_dead_letter() {
+        let mut sent = envelope();
+        sent.idempotency_key = Some("order-17".into());
+        sent.headers.insert("tenant", "acme").expect("a header");
+        let mut headers = headers(&sent, Codec::Json);
+        headers.insert("x-bad!", "name");
+        let message = message(None, Some(headers));
+        assert!(read(&message).is_err());
+        let kept = read_leniently(&message, 1, std::time::UNIX_EPOCH);
+        assert_eq!((kept.envelope.to_text(), kept.codec), (sent.to_text(), Codec::Json));
+        assert_eq!(kept.envelope.headers, sent.headers);
     }
 }

@@ -20,7 +20,7 @@ pub struct Envelope {
     pub expiry: Option<Expiry>,
     /// The idempotency key of a command or event.
     pub idempotency_key: Option<Box<str>>,
-    /// True if a client sent the key as `Idempotency-Key`. It is not transmitted.
+    /// True if a client sent `Idempotency-Key`, which may have been empty. It is not transmitted.
     #[doc(hidden)]
     pub has_key_header: bool,
     /// The node that created the message.
@@ -141,6 +141,17 @@ impl Envelope {
     pub fn key_in_header(value: &str) -> Result<String, &'static str> {
         let key = unquoted(value).unwrap_or_else(|| value.to_owned());
         Self::check_key(&key).map(|()| key)
+    }
+
+    /// Takes the key from any value of an `Idempotency-Key` header. An empty one is no key, and another invalid one is replaced
+    /// by its hash. Stores hold that hash, so the formula must never change.
+    #[doc(hidden)]
+    pub fn set_key_from_header(&mut self, value: &str) {
+        let mut key = unquoted(value).unwrap_or_else(|| value.to_owned());
+        if !key.is_empty() && Self::check_key(&key).is_err() {
+            key = format!("xxh3-{:032x}", xxhash_rust::xxh3::xxh3_128(key.as_bytes()));
+        }
+        (self.idempotency_key, self.has_key_header) = ((!key.is_empty()).then(|| key.into()), true);
     }
 
     /// Formats the envelope as one header:

@@ -11,7 +11,7 @@ use std::{
 use async_nats::Message;
 use convoke_core::{
     BoxFuture,
-    backend::transport::{Consume, Envelope, Incoming, Payload, Position, Settled, Subscription},
+    backend::transport::{Consume, Incoming, Payload, Position, Settled, Subscription},
     codec::Codec,
     dead_letter::DeadLetter,
     report::NodeInspector,
@@ -142,14 +142,8 @@ impl MaxDeliverWatch {
         let name = Arc::from(self.names.stored_name(&message.subject)?);
         let replay = (source == StreamSource::Replays)
             .then(|| dead_letter_headers::read_replay(message.headers.as_ref(), std::time::Duration::ZERO));
-        let id = wire::id_of_stored(position.sequence, stored);
-        let (mut envelope, codec, stranger) = wire::read(&message).map_or_else(
-            |_| (Envelope::default(), Codec::default(), true),
-            |r| (r.envelope, r.codec, r.stranger),
-        );
-        if stranger {
-            envelope.set_id(id); // as it had when it was handed over
-        }
+        let wire::ReadEnvelope { envelope, codec, .. } =
+            wire::read_leniently(&message, position.sequence, stored);
         let (handler, replays, holds, position) = match replay {
             Some((replay, first)) => (replay.handler, replay.number, replay.holds, first),
             None => (String::new(), 0, false, Some(position)),

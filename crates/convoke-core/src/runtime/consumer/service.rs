@@ -18,7 +18,12 @@ use crate::{
 pub(crate) struct ConsumerService(pub(crate) Arc<ConsumerHandlers>);
 
 impl Consume for ConsumerService {
-    fn consume(&self, incoming: Incoming) -> BoxFuture<'static, Settled> {
+    fn consume(&self, mut incoming: Incoming) -> BoxFuture<'static, Settled> {
+        if incoming.envelope.has_key_header
+            && let Some(server) = self.0.handlers.get(&*incoming.name).and_then(|servers| servers.first())
+        {
+            server.endpoint.drop_ignored_key(&self.0.node, &mut incoming.envelope);
+        }
         let (consumer, arrived) = (self.0.clone(), ArrivedMessage::new(incoming, None));
         let entered = consumer.enter(&arrived); // before the first await, so that the order is the stream's
         Box::pin(async move {

@@ -160,8 +160,8 @@ impl HandlerEndpoint {
             return Err(DeliveryError::TimedOut); // the caller has given up: no work is started for nobody
         }
         node.check_tenant(&self.info, Some(&incoming.envelope)).map_err(DeliveryError::Invalid)?;
-        if incoming.envelope.has_key_header && !self.info.idempotent {
-            super::key_header::check_unusable(node, self.info.name)?;
+        if incoming.envelope.has_key_header {
+            self.check_key_header(node, &incoming.envelope)?;
         }
         let body = self
             .read(&incoming.payload, &node.config.limits)

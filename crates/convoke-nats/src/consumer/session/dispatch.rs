@@ -11,8 +11,7 @@ use convoke_core::{
     BoxFuture,
     backend::format::NewerFormat,
     backend::transport::{
-        Consume, Envelope, InFlightPlace, Incoming, Payload, Position, Settled, StreamNotice,
-        TransportErrorKind,
+        Consume, InFlightPlace, Incoming, Payload, Position, Settled, StreamNotice, TransportErrorKind,
     },
     dead_letter::DeadLetter,
 };
@@ -194,22 +193,18 @@ impl ConsumerSession<'_> {
     ) -> Result<Incoming, Box<DeadLetter>> {
         let name: Arc<str> =
             self.consumer.names.stored_name(&message.subject).unwrap_or(&message.subject).into();
-        let read = wire::read_stored(&message, position.sequence, stored);
-        let incoming = |envelope, codec| Incoming {
+        let incoming = |wire::ReadEnvelope { envelope, codec, .. }, bytes| Incoming {
             name,
-            payload: Payload::Bytes { codec, bytes: message.payload },
+            payload: Payload::Bytes { codec, bytes },
             envelope,
             received,
             position: Some(position),
             stored: Some(stored),
         };
-        match read {
-            Ok(read) => Ok(incoming(read.envelope, read.codec)),
+        match wire::read_stored(&message, position.sequence, stored) {
+            Ok(read) => Ok(incoming(read, message.payload)),
             Err(error) => Err(Box::new(DeadLetter {
-                message: incoming(
-                    Envelope::with_id(wire::id_of_stored(position.sequence, stored)),
-                    convoke_core::codec::Codec::default(),
-                ),
+                message: incoming(wire::read_leniently(&message, position.sequence, stored), message.payload),
                 handler: String::new(),
                 node: self.consumer.names.node.clone(),
                 subscription: self.consumer.spec.subscription.clone(),

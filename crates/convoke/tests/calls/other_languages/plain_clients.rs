@@ -17,6 +17,8 @@ use tokio::time::Instant;
 use super::{SOON, header, read};
 
 const PAY: &str = "convoke.cmd.plain.pay.v1";
+const TIP_JOB: &str = "convoke.job.64.plain.tip.v1";
+const JSON: (&str, &str) = ("content-type", "application/json");
 const KEY: &str = "Idempotency-Key";
 
 #[derive(Clone, Serialize, Deserialize, Command)]
@@ -26,6 +28,10 @@ struct Pay {}
 #[derive(Clone, Serialize, Deserialize, Command)]
 #[command(name = "plain.ring.v1", reply = usize)]
 struct Ring {}
+
+#[derive(Clone, Serialize, Deserialize, Command)]
+#[command(name = "plain.tip.v1", reply = usize)]
+struct Tip(u32);
 
 #[derive(Clone, Serialize, Deserialize, Query)]
 #[query(name = "plain.double.v1", reply = Vec<u32>)]
@@ -50,6 +56,11 @@ impl Till {
     #[handler]
     async fn ring(&self, _: Ring) -> Outcome<Ring> {
         Ok(self.note("ring".to_owned()))
+    }
+
+    #[handler]
+    async fn tip(&self, Tip(cents): Tip, cx: &Context) -> Outcome<Tip> {
+        Ok(self.note(format!("tip {cents} {}", cx.header("user").unwrap_or("-"))))
     }
 
     #[handler]
@@ -170,35 +181,66 @@ async fn a_sent_command_runs_once_per_key_header_and_tenant() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_enqueued_command_runs_once_per_key_header() {
     let Some(shop) = Shop::start("key header on jobs", |app| app).await else { return };
-    for key in ["k", "k", "two words"] {
+    for key in ["k", "k", "two words", "two words"] {
         shop.store("convoke.job.64.plain.pay.v1", &[(KEY, key)], "{}").await;
     }
     shop.jobs_are_done().await;
     assert_eq!(header(&shop.ask(PAY, &[(KEY, "k")], "{}").await, "Convoke-Status"), Some("replayed"));
-    assert_eq!(shop.till.sorted(), ["pay -"]);
-
-    let (letters, all) = (shop.node.dead_letters().unwrap(), DeadLetterFilter::all());
-    let dead = letters.list(&all, 0, 10, Instant::now() + SOON).await.unwrap().letters;
-    let [dead] = &dead[..] else { panic!("{dead:?}") };
-    assert!(dead.letter.errors[0].starts_with("header Idempotency-Key"), "{dead:?}");
-    assert!(format!("{:?}", dead.letter.message.payload).starts_with("Json"), "{dead:?}");
+    assert_eq!(shop.till.sorted(), ["pay -", "pay -"]);
     shop.node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_header_that_cannot_be_used_is_rejected_in_json() {
-    let Some(shop) = Shop::start("bad key header", |app| app).await else { return };
-    let envelope = ("Convoke", "1 AZqWc3-_fGqhN2x1LQvKbw 0 0 - - - k");
-    for (pairs, cause) in [
-        (&[(KEY, "two words")][..], "visible ASCII"),
-        (&[(KEY, "a"), (KEY, "b")], "more than once"),
-        (&[(KEY, "a"), ("idempotency-key", "b")], "more than once"),
-        (&[(KEY, "other"), envelope], "another key"),
-    ] {
-        let failure = failure(&shop.ask(PAY, pairs, "{}").await);
-        assert!(failure.contains(cause), "{failure}");
+async fn a_job_that_is_not_idempotent_takes_a_key_header_only_in_the_edition() {
+    let Some(earlier) = Shop::start("job key without an edition", |app| app).await else { return };
+    for (key, cents) in [("k", "1"), ("k", "2"), ("", "3")] {
+        earlier.store(TIP_JOB, &[JSON, (KEY, key)], cents).await;
     }
-    assert_eq!(read(&shop.ask(PAY, &[(KEY, "k"), envelope], "{}").await), 1, "nothing ran before");
+    earlier.jobs_are_done().await;
+    assert_eq!(earlier.till.sorted(), ["tip 1 -", "tip 2 -", "tip 3 -"]);
+    earlier.node.stop().await;
+
+    let Some(shop) = Shop::start("job key in the edition", |app| app.edition(2027)).await else { return };
+    for _ in 0..2 {
+        shop.store(TIP_JOB, &[JSON, (KEY, "k")], "1").await;
+    }
+    shop.jobs_are_done().await;
+    assert_eq!(shop.till.sorted(), ["tip 1 -"]);
+    shop.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_with_a_malformed_header_is_replayed_with_its_codec_and_other_headers() {
+    let Some(shop) = Shop::start("malformed job header", |app| app).await else { return };
+    shop.store(TIP_JOB, &[JSON, ("x-user", "ann"), ("x-bad!", "name")], "7").await;
+    shop.jobs_are_done().await;
+    let (letters, all) = (shop.node.dead_letters().unwrap(), DeadLetterFilter::all());
+    let dead = letters.list(&all, 0, 10, Instant::now() + SOON).await.unwrap().letters;
+    let [dead] = &dead[..] else { panic!("{dead:?}") };
+    assert!(letters.replay(dead.number, Instant::now() + SOON).await.unwrap());
+    eventually("the replay has run", async || !shop.till.sorted().is_empty()).await;
+    assert_eq!(shop.till.sorted(), ["tip 7 ann"]);
+    shop.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn any_text_in_a_key_header_is_a_key() {
+    let Some(shop) = Shop::start("odd key header", |app| app).await else { return };
+    let (envelope, long) = (("Convoke", "1 AZqWc3-_fGqhN2x1LQvKbw 0 0 - - - k"), "k".repeat(300));
+    for (run, first, retry) in [
+        (1, &[(KEY, "two words")][..], &[(KEY, "\"two words\"")][..]),
+        (2, &[(KEY, "tür")], &[(KEY, "tür")]),
+        (3, &[(KEY, long.as_str())], &[(KEY, long.as_str())]),
+        (4, &[(KEY, "a"), (KEY, "b")], &[(KEY, "b"), ("idempotency-key", "a")]),
+        (5, &[(KEY, "other"), envelope], &[(KEY, "k")]),
+    ] {
+        for pairs in [first, retry] {
+            assert_eq!(read(&shop.ask(PAY, pairs, "{}").await), run, "{pairs:?}");
+        }
+    }
+    for run in [6, 7] {
+        assert_eq!(read(&shop.ask(PAY, &[(KEY, "")], "{}").await), run, "an empty header is no key");
+    }
     let query = shop.ask("convoke.qry.plain.double.v1", &[(KEY, "two words")], "[1]").await;
     assert_eq!(read(&query)[0], 2);
     shop.node.stop().await;
@@ -206,12 +248,14 @@ async fn a_key_header_that_cannot_be_used_is_rejected_in_json() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_header_on_a_command_that_is_not_idempotent_is_rejected_in_the_edition() {
-    let ring = async |shop: &Shop| shop.ask("convoke.cmd.plain.ring.v1", &[(KEY, "k")], "{}").await;
+    let ring = async |shop: &Shop| shop.ask("convoke.cmd.plain.ring.v1", &[(KEY, "two words")], "{}").await;
     let Some(earlier) = Shop::start("key header without an edition", |app| app).await else { return };
     assert_eq!(read(&ring(&earlier).await), 1);
     earlier.node.stop().await;
 
     let Some(shop) = Shop::start("key header in the edition", |app| app.edition(2027)).await else { return };
+    let empty = failure(&shop.ask(PAY, &[(KEY, "")], "{}").await);
+    assert!(empty.contains("the key is empty"), "{empty}");
     let failure = failure(&ring(&shop).await);
     assert!(failure.contains("is not idempotent"), "{failure}");
     assert_eq!(shop.node.mediator().send(Ring {}).idempotency_key("k").await.unwrap(), 1);
