@@ -1,11 +1,12 @@
 //! The former names of groups, and where groups start.
-use std::{collections::BTreeMap, iter};
+use std::collections::BTreeMap;
 
 use super::App;
 use crate::{
     backend::transport::{GroupPlan, GroupStart},
     config::is_name,
     message::MessageKind,
+    runtime::live::is_live_handler,
 };
 
 /// What the program says about its groups, by their names in the program.
@@ -38,8 +39,8 @@ impl App {
 
     /// Chooses where a group starts to read an event type that it has never read. Default: at the oldest stored event.
     ///
-    /// It applies to all types of a new group, and to each type that you add later. The first node with a type's handler fixes
-    /// the position for all nodes, so a restart skips nothing.
+    /// It applies to all types of a new group, and to each type that you add later. The first node that connects with a type's
+    /// handler fixes the position for all nodes, so a restart skips nothing.
     ///
     /// ```
     /// # use convoke_core::{App, GroupStart};
@@ -62,7 +63,9 @@ pub(super) fn plan(app: &mut App) -> GroupPlan {
     let mut plan = GroupPlan { is_strict: app.config.edition.is_2027(), ..GroupPlan::default() };
     let infos = app.registry.handlers.iter_mut().map(|handler| &mut handler.info);
     let mut names = BTreeMap::new();
-    for info in infos.filter(|info| info.kind == MessageKind::Event && info.replay().is_none()) {
+    for info in infos
+        .filter(|info| info.kind == MessageKind::Event && info.replay().is_none() && !is_live_handler(info))
+    {
         let Some(name) = info.options.group else {
             plan.plain.insert(info.name);
             continue;
@@ -71,10 +74,7 @@ pub(super) fn plan(app: &mut App) -> GroupPlan {
         info.options.group = Some(stored(name));
         let group = plan.groups.entry(stored(name)).or_default();
         group.name = name;
-        group.start = starts.get(name).map(|start| match *start {
-            GroupStart::MovedFrom(from) => GroupStart::MovedFrom(stored(from)),
-            start => start,
-        });
+        group.start = starts.get(name).copied();
         group.handlers.entry(info.name).or_default().push(info.title.clone());
     }
     for group in former.keys().chain(starts.keys()).filter(|group| !names.contains_key(*group)) {
@@ -85,36 +85,14 @@ pub(super) fn plan(app: &mut App) -> GroupPlan {
     for (group, former) in former {
         if names.iter().any(|(other, stored)| other != group && stored == former) {
             app.problems.push(format!(
-                "the group `{group}` cannot continue as `{former}`, because another group does: use \
-                 `.group_start({group:?}, GroupStart::MovedFrom({former:?}))` instead"
+                "the group `{group}` cannot continue as `{former}`, because another group does: choose its start with \
+                 `group_start` instead"
             ));
         }
     }
-    if let Some(group) =
-        plan.groups.keys().find(|group| origins(&plan, group).nth(plan.groups.len()).is_some())
-    {
-        app.problems.push(format!(
-            "`MovedFrom` leads in a circle from the group `{group}`: remove the newest of those calls"
-        ));
-    }
-    let sources = plan.groups.keys().filter_map(|group| origins(&plan, group).next());
-    for name in former.values().copied().chain(sources).filter(|name| !is_name(name)) {
+    for name in former.values().filter(|name| !is_name(name)) {
         app.problems
             .push(format!("the group name `{name}` is invalid: use 1 to 64 letters, digits, `-` and `_`"));
     }
     plan
-}
-
-/// The group under whose name this one keeps its claims, if its handlers were moved.
-pub(super) fn claims_name(plan: &GroupPlan, group: &str) -> Option<&'static str> {
-    origins(plan, group).last()
-}
-
-/// The groups through which a group's handlers have moved, latest first. A plan in which they never end fails the build.
-fn origins<'a>(plan: &'a GroupPlan, group: &str) -> impl Iterator<Item = &'static str> + use<'a> {
-    let moved_from = |group: &str| match plan.groups.get(group)?.start? {
-        GroupStart::MovedFrom(from) => Some(from),
-        _ => None,
-    };
-    iter::successors(moved_from(group), move |from| moved_from(from))
 }

@@ -11,7 +11,7 @@ use tokio::{
 };
 use tracing::{debug, info, warn};
 
-use super::{groups, read_models};
+use super::read_models;
 use crate::{
     BoxFuture,
     backend::{
@@ -154,16 +154,15 @@ impl Built {
             || requests.iter().any(|endpoint| endpoint.info.idempotent)
             || projections.iter().next().is_some();
         shared.pairing = pairing(&shared, needs_stores, &consumers, &projections);
-        let pauses = NodePauses::new(&shared, &activity.handlers);
         let inner = Arc::new(NodeInner {
             replaying: AtomicBool::new(consumers.iter().any(|one| one.0 == Subscription::View)),
             endpoints: requests.iter().map(|endpoint| (endpoint.info.name, endpoint.clone())).collect(),
             replayed: Notify::new(),
             yielded: YieldedHandlers::new(activity.handlers.len()),
+            pauses: NodePauses::new(&shared, &activity.handlers),
             activity,
             budget: RetryBudget::new(),
             callers: CallMetrics::default(),
-            pauses,
             carried,
             live: self.live,
             awaited,
@@ -184,7 +183,8 @@ impl Built {
             last_fine: LastFine::default(),
             backlogs: NodeBacklogs::default(),
         });
-        let pairing = prepare_stores(&inner, preparation).await.inspect_err(|_| inner.transport.abandon())?;
+        let prepared = prepare_stores(&inner, &self.groups, preparation).await;
+        let pairing = prepared.inspect_err(|_| inner.transport.abandon())?;
         let watching = readiness::watch(&inner).await;
         register_metrics(&inner);
         inner.transport.inspected_by(NodeInspector::new(&inner));
@@ -247,7 +247,14 @@ type Preparation = BoxFuture<'static, Result<(), Error>>;
 
 /// Returns the tasks that keep the pairing and follow the pauses. The pairing follows the other checks, so that a node which
 /// fails them changes none.
-async fn prepare_stores(inner: &NodeInner, preparation: Preparation) -> Result<JoinSet<()>, Error> {
+async fn prepare_stores(
+    inner: &NodeInner,
+    plan: &GroupPlan,
+    preparation: Preparation,
+) -> Result<JoinSet<()>, Error> {
+    if !plan.groups.is_empty() {
+        inner.transport.prepare_groups(&GroupPlan { is_trial: true, ..plan.clone() }).await?;
+    }
     read_models::prepare(inner).await?;
     let mut pairing = match &inner.pairing {
         Some(pairing) => pairing.start().await?,
@@ -277,23 +284,11 @@ async fn consume_all(
         inner.transport.prepare_groups(plan).await?;
     }
     for (subscription, handlers) in consumers {
-        consume(inner, subscription, handlers, plan).await?;
+        let (names, in_flight_max) = (handlers.keys().copied().collect(), inner.config.in_flight_max);
+        let spec = ConsumeSpec { subscription: subscription.clone(), names, in_flight_max };
+        let consumer = Arc::new(ConsumerHandlers::new(inner.clone(), subscription, handlers));
+        inner.transport.consume(spec, Arc::new(ConsumerService(consumer))).await?;
     }
-    Ok(())
-}
-
-/// Starts the consumer of a subscription.
-async fn consume(
-    inner: &Arc<NodeInner>,
-    subscription: Subscription,
-    handlers: HashMap<&'static str, Vec<Arc<HandlerEndpoint>>>,
-    plan: &GroupPlan,
-) -> Result<(), Error> {
-    let (names, in_flight_max) = (handlers.keys().copied().collect(), inner.config.in_flight_max);
-    let spec = ConsumeSpec { subscription: subscription.clone(), names, in_flight_max };
-    let consumer = ConsumerHandlers::new(inner.clone(), subscription, handlers);
-    let consumer = Arc::new(consumer.claiming_as(|group| groups::claims_name(plan, group)));
-    inner.transport.consume(spec, Arc::new(ConsumerService(consumer))).await?;
     Ok(())
 }
 

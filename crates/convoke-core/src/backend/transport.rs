@@ -280,6 +280,7 @@ pub trait Transport: Any + Send + Sync {
     /// Joins the queue group of a command or a query.
     fn serve(&self, spec: ServeSpec, serve: Arc<dyn Serve>) -> BoxFuture<'_, Result<(), TransportError>>;
     /// Fixes where the node's groups start, or fails if one must choose. It precedes every [`consume`](Self::consume).
+    /// A node also calls it before it changes its stores, with a plan that is only checked.
     ///
     /// The default lets groups start only at the oldest event, and recognizes no renamed group. A wrapper forwards this method.
     fn prepare_groups<'a>(&'a self, plan: &'a GroupPlan) -> BoxFuture<'a, Result<(), TransportError>> {

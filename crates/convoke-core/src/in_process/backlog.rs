@@ -26,10 +26,6 @@ impl EventsInFlight {
         self.0.lock().insert(sequence);
         EventInFlight(self.clone(), sequence)
     }
-
-    pub(super) fn first(&self) -> Option<u64> {
-        self.0.lock().first().copied()
-    }
 }
 
 impl Drop for EventInFlight {

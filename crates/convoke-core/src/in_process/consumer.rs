@@ -98,7 +98,8 @@ pub(super) fn start(
         cursor.readers.insert(id);
         in_flight = cursor.in_flight.clone();
         let next = cursor.next;
-        for name in &names {
+        let live = consume.live_names();
+        for name in names.iter().filter(|name| !live.contains(name)) {
             cursor.versions.history.reads(&membership.identity, &spec.subscription, name, 0);
         }
         let skipped = if in_partitions {

@@ -117,16 +117,6 @@ impl ConsumerHandlers {
         Self { node, subscription, tracking, policy, handlers, order, viewed, lanes, retries, dead_letters }
     }
 
-    /// Lets a group keep its claims under the name that `other` returns for it, and so share them with that group.
-    pub(crate) fn claiming_as(mut self, other: impl FnOnce(&str) -> Option<&'static str>) -> Self {
-        if let Tracking::Group(group) = &mut self.tracking
-            && let Some(other) = other(group)
-        {
-            other.clone_into(group);
-        }
-        self
-    }
-
     /// Decodes the message for each of its handlers, and reserves its turn among those of its key. It does not await, because
     /// the order of the calls is the order of the stream.
     fn enter(&self, arrived: &ArrivedMessage) -> Entered {

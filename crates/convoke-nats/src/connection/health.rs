@@ -45,6 +45,8 @@ pub(crate) struct TransportVitals {
     unanswered: AtomicBool,
     /// True until a node has checked the storage format, and after it has found one that it may not use.
     holds_writes: AtomicBool,
+    /// True until a group that starts at the end of the stream has fixed that position. It would skip what is published before.
+    awaits_start: AtomicBool,
     limit_log: LogLimit,
     pub(crate) newer_records: NewerRecords,
 }
@@ -69,8 +71,11 @@ impl TransportVitals {
             self.holds_writes.swap(hold, Ordering::Relaxed) != hold
         });
     }
+    pub(crate) fn hold_for_start(&self, hold: bool) {
+        self.standing.send_if_modified(|_| self.awaits_start.swap(hold, Ordering::Relaxed) != hold);
+    }
     pub(crate) fn holds_writes(&self) -> bool {
-        self.holds_writes.load(Ordering::Relaxed)
+        self.holds_writes.load(Ordering::Relaxed) || self.awaits_start.load(Ordering::Relaxed)
     }
     /// Waits until the node may write to the streams. The error is temporary, so that an outbox keeps its messages.
     pub(crate) async fn writable(&self, deadline: Instant) -> Result<(), TransportError> {

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::{
     AttachedConsumer, ConsumerCursor, ConsumerInfo, EventConsumer,
-    info::{READ_UNTIL, REPEATS_UNTIL},
+    info::{LIVE, READ_UNTIL, REPEATS_UNTIL},
 };
 use crate::{
     base::error::Error,
@@ -98,6 +98,7 @@ pub(super) async fn attach(
     let read_until = read_until.unwrap_or(state.state.last_seq);
     config["metadata"] = json!({
         CRASHES: crashes.to_string(),
+        LIVE: json!(consumer.consume.live_names()).to_string(),
         READ_UNTIL: read_until.to_string(),
         REPEATS_UNTIL: repeats_until.to_string(),
     });

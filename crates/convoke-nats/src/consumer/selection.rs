@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::{
     EventConsumer,
-    info::{ConsumerInfo, READ_UNTIL, REPEATS_UNTIL},
+    info::{ConsumerInfo, LIVE, READ_UNTIL, REPEATS_UNTIL},
 };
 use crate::{
     base::{
@@ -67,10 +67,13 @@ impl TypePositions {
 
 impl ConsumerInfo {
     /// For each type that it reads or has read, the first sequence number that may be unsettled in a stream that ends before `end`.
+    /// Live streams do not count.
     pub(crate) fn unsettled_from(&self, subjects: &NodeSubjects, end: u64) -> BTreeMap<String, u64> {
         let next = if self.waiting() == 0 { end } else { self.next_unacknowledged() };
         let mut positions: BTreeMap<String, u64> = self.metadata(UNREAD_FROM).unwrap_or_default();
         positions.extend(names_of(self, subjects).into_iter().map(|name| (name.to_owned(), next)));
+        let live: BTreeSet<String> = self.metadata(LIVE).unwrap_or_default();
+        positions.retain(|name, _| !live.contains(name));
         positions
     }
 }

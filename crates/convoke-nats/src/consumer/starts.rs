@@ -13,7 +13,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::EventConsumer;
-use crate::base::{error::Error, subjects::ConsumerPartitions};
+use crate::{
+    base::{error::Error, subjects::ConsumerPartitions},
+    jetstream::{api::ApiError, event_index::EventIndex},
+};
 
 /// The starts of one group, by wire name. A type without one starts at the oldest event.
 pub(crate) type TypeStarts = BTreeMap<String, TypeStart>;
@@ -70,11 +73,17 @@ impl EventConsumer {
 
     /// The lowest sequence number at which the group may want an event with one of these names.
     pub(super) async fn first_wanted(&self, names: &[String]) -> Result<u64, Error> {
-        let starts = self.starts();
+        self.events().first_wanted(&self.starts(), names).await.map_err(|error| self.failed(&error))
+    }
+}
+
+impl EventIndex<'_> {
+    /// The lowest of the starts of these types, or 1 if it does not apply to this stream.
+    pub(crate) async fn first_wanted(&self, starts: &TypeStarts, names: &[String]) -> Result<u64, ApiError> {
         let lowest =
             names.iter().map(|name| starts.get(name)).min_by_key(|start| start.map(|start| start.first));
         let Some(start) = lowest.flatten().filter(|start| start.first > 1) else { return Ok(1) };
-        let last = self.events().next(start.first - 1).await.map_err(|error| self.failed(&error))?;
+        let last = self.next(start.first - 1).await?;
         Ok(if last.is_some_and(|(sequence, stored)| start.skips(sequence, stored)) { start.first } else { 1 })
     }
 }

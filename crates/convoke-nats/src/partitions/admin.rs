@@ -99,7 +99,8 @@ impl ConsumerGroups {
     /// Makes a group read again from the first event that was stored at or after `time`. Its nodes may be running or stopped.
     ///
     /// Use it after you restore the store from a backup. Events whose idempotency records the store still has are skipped, so
-    /// an earlier `time` than necessary is safe. Events that were dead-lettered have no record, and run again.
+    /// an earlier `time` than necessary is safe. Events that were dead-lettered have no record, and run again. The group
+    /// never goes back before a start that `GroupStart::Now` has fixed.
     ///
     /// # Errors
     /// If `time` is in the future, if there is no such group, if nodes of storage format 2 read it last, if a newer
@@ -124,9 +125,11 @@ impl ConsumerGroups {
         let before = time.checked_sub(Duration::from_nanos(1)).unwrap_or(time);
         let kept = stream.first_kept()..stream.state.last_seq + 1;
         let sequence = self.events().first_after(before, kept).await.map_err(unreadable)?;
-        let subject = NodeSubjects::of_service(&self.names.namespace, service)?.assignment_record(group);
+        let owner = Self { names: NodeSubjects::of_service(&self.names.namespace, service)?, ..self.clone() };
+        let subject = owner.names.assignment_record(group);
         for _ in 0..ATTEMPTS_MAX {
             let (revision, mut record) = self.record(service, group).await?.ok_or_else(unknown)?;
+            let start = owner.first_wanted(group, &record.selection.names).await?;
             // A rewind that some consumer has not applied yet must not be lost.
             let pending = consumers.iter().filter_map(|info| record.selection.pending_rewind(info));
             let id = uuid::Uuid::now_v7().as_u64_pair().0;
@@ -135,8 +138,8 @@ impl ConsumerGroups {
             let content = serde_json::to_vec(&record).map_err(Error::refused)?;
             if self.records().write(&subject, revision, content.into()).await? {
                 return Ok(RewoundGroup {
-                    sequence,
-                    dropped_before: stream.begins_at().filter(|oldest| *oldest > time),
+                    sequence: sequence.max(start),
+                    dropped_before: stream.begins_at().filter(|oldest| *oldest > time && start == 1),
                 });
             }
         }

@@ -3,7 +3,7 @@
 //! A start is written once, to a record of the group, so all nodes and all partitions use the same one.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, HashMap},
     time::{Duration, UNIX_EPOCH},
 };
 
@@ -18,11 +18,7 @@ use convoke_core::{
 use serde::{Deserialize, Serialize};
 use tokio::{sync::oneshot, time::sleep};
 
-use super::{
-    ConsumerGroups,
-    admin::unreadable,
-    assignment::{PartitionAssignment, RANGES},
-};
+use super::{ConsumerGroups, admin::unreadable, assignment::PartitionAssignment};
 use crate::{
     base::error::Error,
     connection::health::ServerStanding,
@@ -49,6 +45,7 @@ impl ConsumerGroups {
             match server.work.leaving.run_until_cancelled(self.fix_starts(&plan)).await {
                 Some(Ok(starts)) => {
                     server.starts.set(Some(starts));
+                    server.health.hold_for_start(false);
                     server.health.consumer_runs(LABEL);
                     return drop(done.send(Ok(()))); // the start may have gone on without waiting
                 }
@@ -63,7 +60,10 @@ impl ConsumerGroups {
         }
     }
 
-    async fn fix_starts(&self, plan: &GroupPlan) -> Result<HashMap<&'static str, TypeStarts>, Error> {
+    pub(crate) async fn fix_starts(
+        &self,
+        plan: &GroupPlan,
+    ) -> Result<HashMap<&'static str, TypeStarts>, Error> {
         let mut known = KnownGroups::new();
         let mut end = None;
         if self.note_records(plan, &mut known).await? {
@@ -80,7 +80,15 @@ impl ConsumerGroups {
             records.insert(group, (revision, record));
         }
         if let Some((end, newest)) = end {
-            let added = plan.added_types(&known, end).map_err(Error::refused)?;
+            let mut counts = HashMap::new();
+            for (group, _, types) in plan.groups() {
+                let read = &known[&Some(group.to_owned())].next;
+                for name in types.into_iter().filter(|name| !read.contains_key(*name)) {
+                    counts.insert(name, self.events().count(name).await.map_err(unreadable)?);
+                }
+            }
+            let count = |name: &str| counts.get(name).copied().unwrap_or(0);
+            let added = plan.added_types(&known, end, count).map_err(Error::refused)?;
             for (group, (revision, record)) in &mut records {
                 let before = record.starts.len();
                 let starts = added.iter().filter(|added| added.group == *group);
@@ -95,9 +103,6 @@ impl ConsumerGroups {
                 {
                     return Err(Error::unavailable("another node is choosing the group's start"));
                 }
-            }
-            for added in added.iter().filter(|added| added.first.is_none()) {
-                added.log_backlog(self.events().count(added.name).await.map_err(unreadable)?);
             }
         }
         Ok(records.into_iter().map(|(group, (_, record))| (group, record.starts)).collect())
@@ -125,37 +130,37 @@ impl ConsumerGroups {
     /// Notes what the service's consumers read or have read, and the handlers of their groups.
     async fn note_consumers(&self, known: &mut KnownGroups, end: u64) -> Result<(), Error> {
         let prefix = format!("{}__", self.names.service); // no service has `__` in its name
-        let mut found = BTreeMap::<_, (BTreeSet<_>, BTreeMap<_, u64>)>::new();
+        let mut found = BTreeMap::<_, BTreeMap<_, u64>>::new();
         for info in self.all_consumers().await? {
-            let Some(mut words) = info.name.strip_prefix(&prefix).map(|name| name.split('=')) else {
+            let Some(owner) = info.name.strip_prefix(&prefix).and_then(|name| name.split('=').next()) else {
                 continue;
             };
-            let owner = words.next().unwrap_or_default();
             let group = owner.strip_prefix("group__").map(str::to_owned);
             if group.is_none() && owner.contains("__") {
                 continue; // a view or a projection
             }
-            let (parts, positions) = found.entry(group).or_default();
-            parts.insert(words.next().and_then(|range| range.parse::<usize>().ok()));
+            let positions = found.entry(group).or_default();
             for (name, next) in info.unsettled_from(&self.names, end) {
                 positions.entry(name).and_modify(|lowest| *lowest = next.min(*lowest)).or_insert(next);
             }
         }
-        for (group, (parts, positions)) in found {
+        for (group, positions) in found {
             let record = match &group {
                 Some(group) => self.records().latest(&self.names.assignment_record(group)).await?,
                 None => None,
             };
             let record = record.and_then(|record| PartitionAssignment::decode("", &record.content).ok()?);
-            // A cluster leaves out consumers that do not answer, and those may be anywhere.
-            let is_complete = parts.len() > RANGES;
             let known = known.entry(group).or_default();
-            known
-                .next
-                .extend(positions.into_iter().map(|(name, next)| (name, if is_complete { next } else { 1 })));
+            known.next.extend(positions);
             known.handlers = record.map(|record| record.handlers).unwrap_or_default();
         }
         Ok(())
+    }
+
+    /// The first sequence number at which the group handles an event with one of these names.
+    pub(super) async fn first_wanted(&self, group: &str, names: &[String]) -> Result<u64, Error> {
+        let (_, record) = self.start_record(group).await?;
+        self.events().first_wanted(&record.starts, names).await.map_err(unreadable)
     }
 
     async fn start_record(&self, group: &str) -> Result<(u64, StartRecord), Error> {

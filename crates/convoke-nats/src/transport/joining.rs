@@ -105,9 +105,21 @@ impl Transport {
     /// Holds all consumers back until the groups' starts are known. Without a server, that goes on in the background.
     pub(super) async fn start_groups(&self, plan: &GroupPlan) -> Result<(), TransportError> {
         let groups = ConsumerGroups { names: self.names()?.clone(), server: self.server.clone() };
+        let is_up = self.server.link.is_connected() && self.server.health.was_ready();
+        if plan.is_trial() {
+            // Without an answer in time, the plan is still checked when its starts are fixed.
+            if is_up
+                && let Ok(Err(error)) = timeout(START_WAIT, groups.fix_starts(plan)).await
+                && error.is_permanent()
+            {
+                return Err(error.into());
+            }
+            return Ok(());
+        }
         self.server.starts.set(None);
+        self.server.health.hold_for_start(plan.starts_now());
         let prepared = self.start_task(|done| groups.prepare(plan.clone(), done));
-        if !self.server.link.is_connected() || !self.server.health.was_ready() {
+        if !is_up {
             return Ok(());
         }
         match timeout(START_WAIT, prepared).await {

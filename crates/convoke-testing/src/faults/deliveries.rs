@@ -118,6 +118,10 @@ impl Consume for FaultyDeliveries {
         self.inner.handlers()
     }
 
+    fn live_names(&self) -> Vec<&'static str> {
+        self.inner.live_names()
+    }
+
     fn window(&self) -> Option<InFlightWindow> {
         self.inner.window()
     }

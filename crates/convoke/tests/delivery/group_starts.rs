@@ -8,7 +8,7 @@ use std::{
         Arc, Mutex,
         atomic::{AtomicU32, Ordering},
     },
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 
 use convoke::{
@@ -124,12 +124,15 @@ impl Site {
         self.app("orders")
     }
 
-    async fn try_start(&self, app: App) -> Result<Node, String> {
-        let app = match &self.broker {
+    async fn connect(&self, app: App) -> App {
+        match &self.broker {
             Broker::Bus(bus, stores) => app.on(bus.another_node(), stores.clone()),
             Broker::Nats(server) => on_nats(app, &server.url()).await,
-        };
-        let node = app.start().await.map_err(|error| error.to_string())?;
+        }
+    }
+
+    async fn try_start(&self, app: App) -> Result<Node, String> {
+        let node = self.connect(app).await.start().await.map_err(|error| error.to_string())?;
         node.ready(PATIENCE).await.map_err(|error| error.to_string())?;
         Ok(node)
     }
@@ -209,7 +212,7 @@ async fn a_renamed_group_must_choose_its_start_even_if_its_handler_is_renamed_to
         let _old = site.first_version(site.orders().function(mail::confirm)).await;
         // The second start would succeed if the first had created the group.
         for app in [site.orders().function(mailer::confirm), site.orders().function(mailer::renamed)] {
-            let choices = ["group_formerly", r#"MovedFrom("mail")"#, "GroupStart::Now", "GroupStart::Oldest"];
+            let choices = ["may have", "group_formerly", "GroupStart::Now", "GroupStart::Oldest"];
             assert_says(&site.refusal(app).await, &choices);
         }
         let _new = site
@@ -269,7 +272,7 @@ async fn a_type_that_moves_to_an_existing_group_must_choose_and_can_start_now() 
         site.publish((8..16).map(Noted)).await;
         let app = || site.orders().function(mailer::confirm).function(mailer::notify);
         let refusal = site.refusal(app()).await;
-        assert!(refusal.contains("MovedFrom") && !refusal.contains("group_formerly"), "{refusal}");
+        assert!(refusal.contains("GroupStart::Now") && !refusal.contains("group_formerly"), "{refusal}");
         let _node = site.start(app().group_start("mailer", GroupStart::Now)).await;
         site.place(16..24).await;
         site.has_sent(8..24).await;
@@ -277,20 +280,46 @@ async fn a_type_that_moves_to_an_existing_group_must_choose_and_can_start_now() 
 }
 
 #[tokio::test]
-async fn a_moved_handler_gets_its_backlog_and_each_event_once_while_both_versions_run() {
+async fn a_handler_that_leaves_its_group_must_choose_and_skips_its_backlog_if_it_starts_now() {
     for site in Site::both("group_moved").await {
-        let old = || site.orders().function(mail::confirm).function(mail::audit);
         let new = || site.orders().function(mailer::confirm).function(mail::audit);
-        site.first_version(old()).await.stop().await;
+        site.first_version(site.orders().function(mail::confirm).function(mail::audit)).await.stop().await;
         site.place(8..16).await;
-        assert_says(&site.refusal(new()).await, &[r#"MovedFrom("mail")"#]);
-        let _new = site.start(new().group_start("mailer", GroupStart::MovedFrom("mail"))).await;
-        site.has_sent(8..16).await;
-        let _old = site.start(old()).await;
+        assert_says(&site.refusal(new()).await, &["the group `mail`", "GroupStart::Now"]);
+        let _new = site.start(new().group_start("mailer", GroupStart::Now)).await;
         site.place(16..24).await;
         site.has_sent(16..24).await;
-        site.place(24..32).await;
-        site.has_sent(24..32).await;
+    }
+}
+
+#[tokio::test]
+async fn a_group_need_not_choose_if_no_event_of_its_type_is_stored() {
+    for site in Site::both("group_no_events").await {
+        site.publish((0..8).map(Noted)).await;
+        let _one_role = site.start(site.orders().function(mail::audit)).await;
+        let _another = site.start(site.orders().function(mailer::confirm)).await;
+        site.place(0..8).await;
+        site.has_sent(0..8).await;
+    }
+}
+
+#[tokio::test]
+async fn a_group_takes_nothing_over_from_a_live_stream() {
+    for site in Site::both("group_beside_live").await {
+        let _gateway = site.start(site.orders().live::<Placed>()).await;
+        site.place(0..8).await;
+        let _worker = site.start(site.orders().function(mail::confirm)).await;
+        site.has_sent(0..8).await;
+    }
+}
+
+#[tokio::test]
+async fn a_group_that_must_choose_is_refused_before_the_migrations_run() {
+    for site in Site::both("group_before_migrations").await {
+        site.first_version(site.orders().function(mail::confirm)).await.stop().await;
+        let built = site.connect(site.orders().function(mailer::confirm)).await.build().unwrap();
+        let refused = built.start_after(Box::pin(async { panic!("the migrations run") })).await;
+        assert_says(&refused.map(drop).unwrap_err().to_string(), &["group_formerly"]);
     }
 }
 
@@ -307,8 +336,8 @@ async fn a_handler_that_is_renamed_within_its_group_continues() {
 #[tokio::test]
 async fn a_plain_handler_that_gets_a_group_must_choose_its_start() {
     for site in Site::both("group_from_plain").await {
-        site.first_version(site.orders().function(plain)).await.stop().await;
-        let app = || site.orders().function(mail::confirm);
+        site.first_version(site.orders().function(plain).live::<Placed>()).await.stop().await;
+        let app = || site.orders().function(mail::confirm).live::<Placed>();
         assert_says(&site.refusal(app()).await, &["a handler without a group", "GroupStart::Now"]);
         let _node = site.start(app().group_start("mail", GroupStart::Now)).await;
         site.place(8..16).await;
@@ -328,6 +357,39 @@ async fn a_node_that_starts_without_nats_recognizes_a_rename_once_it_connects() 
     proxy.heal();
     assert_says(&node.ready(PATIENCE).await.unwrap_err().to_string(), &["group_formerly"]);
     site.has_sent([]).await;
+}
+
+#[tokio::test]
+async fn a_group_that_starts_now_without_nats_gets_the_first_event_of_its_own_node() {
+    let Some(server) = NatsServer::start_or_skip("group_now_unreachable").await else { return };
+    let proxy = TcpProxy::to_port(server.port()).await.unwrap();
+    let site = Site::on(Broker::Nats(server));
+    site.place(0..8).await;
+    proxy.refuse();
+    let app = site.orders().function(mail::confirm).group_start("mail", GroupStart::Now);
+    let node = on_nats(app, &format!("nats://{}", proxy.address())).await.start().await.unwrap();
+    proxy.heal();
+    let publishing = async {
+        while node.mediator().publish(Placed { customer: 0, number: 8 }).await.is_err() {
+            tokio::task::yield_now().await; // a pause would let the group start first
+        }
+    };
+    tokio::time::timeout(PATIENCE, publishing).await.unwrap();
+    site.has_sent([8]).await;
+}
+
+#[tokio::test]
+async fn a_rewind_reports_that_it_stops_at_the_start_of_the_group() {
+    let Some(server) = NatsServer::start_or_skip("group_now_rewound").await else { return };
+    let transport = nats::Transport::connect(server.url()).await.unwrap();
+    transport.reach(PATIENCE).await.unwrap();
+    let site = Site::on(Broker::Nats(server));
+    site.place(0..8).await;
+    let _node = site.start(site.orders().function(mail::confirm).group_start("mail", GroupStart::Now)).await;
+    site.place(8..16).await;
+    site.has_sent(8..16).await;
+    let groups = transport.client_of("convoke").unwrap().groups();
+    assert_eq!(groups.rewind("orders", "mail", UNIX_EPOCH).await.unwrap().sequence, 9);
 }
 
 #[tokio::test]
@@ -354,14 +416,12 @@ async fn a_start_outlasts_the_loss_of_everything_that_was_created_after_it() {
 #[test]
 fn declarations_that_fit_no_group_or_contradict_each_other_fail_the_build() {
     let app = || App::new("orders").state(Mails::default()).function(mail::audit).function(mailer::confirm);
-    let moved = GroupStart::MovedFrom;
     for (app, problem) in [
         (app().group_start("post", GroupStart::Now), r#"no handler has `group = "post"`"#),
-        (app().group_formerly("mailer", "mail"), r#"GroupStart::MovedFrom("mail")"#),
+        (app().group_formerly("mailer", "mail"), "because another group does"),
         (app().group_formerly("mailer", "a.b"), "`a.b` is invalid"),
         (app().group_formerly("mailer", "a").group_formerly("mailer", "b"), "two former names"),
         (app().group_start("mail", GroupStart::Now).group_start("mail", GroupStart::Oldest), "two starts"),
-        (app().group_start("mail", moved("mailer")).group_start("mailer", moved("mail")), "in a circle"),
     ] {
         assert_says(&app.build().unwrap_err().to_string(), &[problem]);
     }

@@ -52,6 +52,11 @@ pub trait Consume: Send + Sync + 'static {
     fn handlers(&self) -> Vec<String> {
         Vec::new()
     }
+    /// Returns the wire names that only live streams read, so that a new group is not taken for their successor. A wrapper
+    /// forwards this method.
+    fn live_names(&self) -> Vec<&'static str> {
+        Vec::new()
+    }
     /// Returns the limit on unsettled events, if the consumer raises it while events wait. A wrapper forwards this method.
     ///
     /// A transport that ignores it keeps to [`ConsumeSpec::in_flight_max`], and that many waiting events stop all others.

@@ -15,14 +15,9 @@ pub enum GroupStart {
     /// At the oldest event in the stream.
     #[doc(alias = "earliest")]
     Oldest,
-    /// After the events that are stored when the first node with the type's handler starts.
+    /// After the events that are stored when the first node with the type's handler connects.
     #[doc(alias = "latest")]
     Now,
-    /// Where this other group of the service has come to, because the handlers were moved from there.
-    ///
-    /// The two groups share their idempotency records, so a handler that keeps its name completes each event once, also
-    /// during a rolling deployment or after a rollback.
-    MovedFrom(&'static str),
 }
 
 /// A node's groups, and where each is to start. See [`Transport::prepare_groups`](super::Transport::prepare_groups).
@@ -30,10 +25,12 @@ pub enum GroupStart {
 pub struct GroupPlan {
     /// By the name under which the group is stored.
     pub(crate) groups: BTreeMap<&'static str, PlannedGroup>,
-    /// The wire names that the node's plain handlers read.
+    /// The wire names that the node's plain handlers read, not counting live streams.
     pub(crate) plain: BTreeSet<&'static str>,
     /// True if a group that takes over from other handlers must say where it starts.
     pub(crate) is_strict: bool,
+    /// True if the plan is only checked. It then adds no types and logs nothing.
+    pub(crate) is_trial: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -54,7 +51,7 @@ pub type KnownGroups = BTreeMap<Option<String>, KnownGroup>;
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct KnownGroup {
-    /// For each wire name, a sequence number before which all events are settled.
+    /// For each wire name, about the sequence number up to which it has read. It tells which of two groups ran last.
     pub next: BTreeMap<String, u64>,
     /// Empty if the handlers' names were not recorded.
     pub handlers: BTreeSet<String>,
@@ -71,16 +68,6 @@ pub struct AddedType {
     pub first: Option<u64>,
 }
 
-impl AddedType {
-    /// Logs the number of stored events that the group starts with.
-    pub fn log_backlog(&self, events: u64) {
-        if events > 0 {
-            let Self { group, name, .. } = self;
-            info!(group, event = name, events, "a group starts at the oldest stored event of a type");
-        }
-    }
-}
-
 #[doc(hidden)]
 impl GroupPlan {
     /// Returns each group's stored name, its name in the program, and its wire names.
@@ -90,11 +77,26 @@ impl GroupPlan {
             .map(|(stored, group)| (*stored, group.name, group.handlers.keys().copied().collect()))
     }
 
-    /// Returns the types that the groups have never read, with their starts. `end` is the stream's next sequence number.
+    pub fn is_trial(&self) -> bool {
+        self.is_trial
+    }
+
+    /// Returns `true` if a group's start depends on the end of the stream.
+    pub fn starts_now(&self) -> bool {
+        self.groups.values().any(|group| group.start == Some(GroupStart::Now))
+    }
+
+    /// Returns the types that the groups have never read, with their starts. `end` is the stream's next sequence number, and
+    /// `count` returns the number of stored events of such a type.
     ///
     /// # Errors
     /// Returns an error if a group would handle events again, and the program has not chosen that.
-    pub fn added_types(&self, known: &KnownGroups, end: u64) -> Result<Vec<AddedType>, TransportError> {
+    pub fn added_types(
+        &self,
+        known: &KnownGroups,
+        end: u64,
+        count: impl Fn(&str) -> u64,
+    ) -> Result<Vec<AddedType>, TransportError> {
         let next = |group: &str, name: &str| known.get(&Some(group.to_owned()))?.next.get(name).copied();
         let mut added = Vec::new();
         for (&stored, group) in &self.groups {
@@ -110,23 +112,28 @@ impl GroupPlan {
                 if next(stored, name).is_some() {
                     continue;
                 }
-                let first = match group.start {
-                    Some(GroupStart::Oldest) => None,
-                    Some(GroupStart::Now) => Some(end),
-                    Some(GroupStart::MovedFrom(from)) if let Some(first) = next(from, name) => Some(first),
-                    Some(GroupStart::MovedFrom(_)) | None => {
-                        replaced = replaced.or_else(|| Some((name, self.predecessor(stored, name, known)?)));
-                        None
-                    }
-                };
+                if group.start.is_none() && replaced.is_none() && count(name) > 0 {
+                    replaced = self.predecessor(stored, name, known).map(|other| (name, other));
+                }
+                let first = (group.start == Some(GroupStart::Now)).then_some(end);
                 added.push(AddedType { group: stored, name, first });
             }
             let Some((name, other)) = replaced else { continue };
             let problem = self.choices(stored, name, other, known);
-            if self.is_strict || group.start.is_some() || group.name != stored {
+            if self.is_strict || group.name != stored {
                 return Err(refused(format!("failed to start the group `{}`: {problem}", group.name)));
             }
-            warn!(group = stored, problem, "a group handles stored events again");
+            if !self.is_trial {
+                warn!(group = stored, problem, "a group may handle stored events again");
+            }
+        }
+        if self.is_trial {
+            return Ok(Vec::new());
+        }
+        for &AddedType { group, name, .. } in added.iter().filter(|added| added.first.is_none()) {
+            if let events @ 1.. = count(name) {
+                info!(group, event = name, events, "a group starts at the oldest stored event of a type");
+            }
         }
         Ok(added)
     }
@@ -135,8 +142,7 @@ impl GroupPlan {
 impl GroupPlan {
     /// Fails if a group needs a transport that can choose its start.
     pub(super) fn check_starts_at_oldest(&self) -> Result<(), TransportError> {
-        match self.groups.values().find(|group| group.start.is_some_and(|start| start != GroupStart::Oldest))
-        {
+        match self.groups.values().find(|group| group.start == Some(GroupStart::Now)) {
             Some(PlannedGroup { name, .. }) => Err(refused(format!(
                 "failed to start the group `{name}`: this transport can only start a group at the oldest event; remove its \
                  `group_start`, or forward `prepare_groups` in the transport's wrapper"
@@ -170,19 +176,16 @@ impl GroupPlan {
         let group = self.groups[stored].name;
         let start = |start: &str| format!("`.group_start({group:?}, GroupStart::{start})`");
         let mut choices = Vec::new();
-        if let Some(other) = other {
-            let is_new = known.get(&Some(stored.to_owned())).is_none_or(|known| known.next.is_empty());
-            if is_new && !self.groups.contains_key(other) {
-                choices.push(format!("`.group_formerly({group:?}, {other:?})` if you renamed the group"));
-            }
-            choices.push(start(&format!("MovedFrom({other:?})")) + " if you moved handlers");
+        let is_new = known.get(&Some(stored.to_owned())).is_none_or(|known| known.next.is_empty());
+        if let Some(other) = other.filter(|other| is_new && !self.groups.contains_key(other)) {
+            choices.push(format!("`.group_formerly({group:?}, {other:?})` if you renamed the group"));
         }
         choices.push(start("Now") + " to skip the stored events");
-        choices.push(start("Oldest") + " to handle all of them");
+        choices.push(start("Oldest") + " if the handlers are new, or are to handle those events again");
         let other = other
             .map_or_else(|| "a handler without a group".to_owned(), |other| format!("the group `{other}`"));
         format!(
-            "it starts at the oldest `{name}`, but {other} has already handled those events. Choose its start on the app: {}",
+            "it starts at the oldest `{name}`, but {other} may have handled those events. Choose its start on the app: {}",
             choices.join(", or ")
         )
     }

@@ -15,25 +15,20 @@ pub(in crate::in_process) fn prepare_groups(
     let mut known = KnownGroups::new();
     for cursor in cursors.values().filter(|cursor| cursor.versions.history.service == node.service) {
         let history = &cursor.versions.history;
-        let earlier = cursor.again.keys().copied().chain(cursor.partitions.sequences());
-        let next = earlier.chain(cursor.in_flight.first()).fold(cursor.next, u64::min);
         let group = known.entry(history.group.clone()).or_default();
         group.handlers.extend(history.handlers.iter().cloned());
         for (name, first) in &history.starts {
-            let next = cursor.versions.first_skipped(name).unwrap_or(next).min(next).max(*first);
+            let next = cursor.versions.first_skipped(name).unwrap_or(cursor.next).max(*first);
             group.next.insert((*name).to_owned(), next);
         }
     }
     let end = log.last() + 1;
-    for added in plan.added_types(&known, end)? {
+    for added in plan.added_types(&known, end, |name| log.find(name, 0..end).len() as u64)? {
         let subscription = Subscription::Group(added.group.to_owned());
         let Some(name) = durable(node, &subscription) else { continue };
         let cursor =
             cursors.entry(name).or_insert(DurableCursor { next: log.first(), ..DurableCursor::default() });
         cursor.versions.history.reads(node, &subscription, added.name, added.first.unwrap_or(0));
-        if added.first.is_none() {
-            added.log_backlog(log.find(added.name, 0..end).len() as u64);
-        }
     }
     Ok(())
 }

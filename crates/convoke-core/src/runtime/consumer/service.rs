@@ -12,6 +12,7 @@ use crate::{
         dead_letter::Replay,
         transport::{Consume, InFlightWindow, Incoming, Position, ResumePoint, Settled, StreamNotice},
     },
+    runtime::{dispatch::EndpointServer, live::is_live_handler},
 };
 
 /// A consumer as a transport sees it.
@@ -77,6 +78,11 @@ impl Consume for ConsumerService {
 
     fn handlers(&self) -> Vec<String> {
         self.0.handlers.values().flatten().map(|server| server.endpoint.info.title.to_string()).collect()
+    }
+
+    fn live_names(&self) -> Vec<&'static str> {
+        let is_live = |server: &EndpointServer| is_live_handler(&server.endpoint.info);
+        self.0.handlers.iter().filter(|(_, all)| all.iter().all(is_live)).map(|(name, _)| *name).collect()
     }
 
     fn window(&self) -> Option<InFlightWindow> {
