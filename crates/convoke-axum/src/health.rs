@@ -1,4 +1,5 @@
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::extract::{FromRef, State};
@@ -14,7 +15,7 @@ use convoke_core::{
 use http::StatusCode;
 use serde::Serialize;
 use tokio::time::Instant;
-use tracing::warn;
+use tracing::{info, warn};
 
 use crate::ProblemDetails;
 use crate::redact::redacted;
@@ -33,12 +34,12 @@ const PASSING_CODES: &[&str] = &[
     "broker_unavailable",
     "broker_warning",
     "pairing_unconfirmed",
-    "views_replaying",
-    "projection_building",
     "cluster_degraded",
     "cluster_unavailable",
 ];
-/// How long such problems must last before they are logged.
+/// Work that makes a healthy node unready for any length of time.
+const BUILDING_CODES: &[&str] = &["views_replaying", "projection_building"];
+/// How long passing problems must last before they are logged.
 const PASSES_WITHIN: Duration = Duration::from_secs(10);
 
 /// The answer of `/health`.
@@ -138,12 +139,17 @@ struct LoggedProblems {
     told: Mutex<(String, Option<Instant>)>,
     /// Since when every check has found a problem.
     unwell_since: Mutex<Option<Instant>>,
+    was_building: AtomicBool,
 }
 
 impl LoggedProblems {
     fn hears(&self, health: &Health) {
         let current = health.dependencies.iter().filter(|dependency| !dependency.past);
         let codes: Vec<_> = current.flat_map(|dependency| dependency.codes.iter().copied()).collect();
+        let is_building = codes.iter().any(|code| BUILDING_CODES.contains(code));
+        if !self.was_building.swap(is_building, Ordering::Relaxed) && is_building {
+            info!("the node is building its read models");
+        }
         let text =
             if self.are_serious(&codes) && !health.stopping { health.to_string() } else { String::new() };
         if self.is_due(&text) {
@@ -151,8 +157,13 @@ impl LoggedProblems {
         }
     }
 
-    /// Returns `false` if there is no problem, or if an ordinary start may explain all of them.
+    /// Returns `false` if there is no problem, or if a pause or an ordinary start may explain all of them.
     fn are_serious(&self, codes: &[&str]) -> bool {
+        // A lone node becomes the leader only after its replay.
+        let awaits_replay = |code| code == "cluster_unavailable" && codes.contains(&"views_replaying");
+        let is_expected =
+            |code| BUILDING_CODES.contains(&code) || code == "handler_paused" || awaits_replay(code);
+        let codes: Vec<_> = codes.iter().filter(|code| !is_expected(**code)).collect();
         let mut since = self.unwell_since.lock();
         *since = (!codes.is_empty()).then(|| since.unwrap_or_else(Instant::now));
         since.is_some_and(|since| since.elapsed() >= PASSES_WITHIN)
@@ -285,6 +296,20 @@ mod tests {
         assert!(told.are_serious(&starting));
         assert!(!told.are_serious(&[]));
         assert!(!told.are_serious(&["cluster_unavailable"]), "a later handover gets the full time");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_replay_or_a_pause_is_no_reason_for_a_warning() {
+        let told = LoggedProblems::default();
+        for _ in 0..3 {
+            assert!(!told.are_serious(&["views_replaying", "projection_building", "cluster_unavailable"]));
+            tokio::time::advance(PASSES_WITHIN).await;
+        }
+        assert!(
+            !told.are_serious(&["cluster_unavailable", "handler_paused"]),
+            "the election gets the full time"
+        );
+        assert!(told.are_serious(&["views_replaying", "handler_retrying"]));
     }
 
     #[tokio::test(start_paused = true)]
