@@ -2,7 +2,7 @@
 mod failed;
 mod piped;
 
-use std::io::Read as _;
+use std::{io::Read as _, time::Duration};
 
 use convoke_core::{
     DeliveryError, MessageKind,
@@ -15,7 +15,7 @@ use convoke_core::{
 pub use piped::use_piped_payload;
 use serde::{Serialize, de::IgnoredAny};
 use serde_json::Value;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use crate::{
@@ -26,6 +26,9 @@ use crate::{
 
 /// The largest payload that is read from standard input. NATS accepts no larger message.
 pub const INPUT_BYTES_MAX: u64 = 64 * 1024 * 1024;
+
+/// The pause before a request is sent again after `NotReady`.
+const NOT_READY_PAUSE: Duration = Duration::from_millis(100);
 
 /// An event that was stored.
 #[derive(Debug, Clone, Serialize)]
@@ -64,9 +67,19 @@ async fn request(
     let (given, envelope) = (content(message)?, envelope(message, key)?); // before anything is connected
     let client = settings::connect(settings).await?.client_of(&settings.namespace)?;
     let deadline = deadline(settings, message);
-    let ask = async |json: &str| match kind {
-        MessageKind::Query => client.query(&message.name, &payload(json), envelope.clone(), deadline).await,
-        _ => client.send(&message.name, &payload(json), envelope.clone(), deadline).await,
+    let ask = async |json: &str| loop {
+        let response = match kind {
+            MessageKind::Query => {
+                client.query(&message.name, &payload(json), envelope.clone(), deadline).await
+            }
+            _ => client.send(&message.name, &payload(json), envelope.clone(), deadline).await,
+        };
+        // The last attempt needs time for its reply, or its outcome would be unknown.
+        let has_time = Instant::now() + 3 * NOT_READY_PAUSE < deadline;
+        if !(has_time && matches!(response, Ok(Response::Failed(DeliveryError::NotReady)))) {
+            break response;
+        }
+        sleep(NOT_READY_PAUSE).await;
     };
     let mut response = ask(given.as_deref().unwrap_or("null")).await?;
     if given.is_none() && matches!(response, Response::Failed(DeliveryError::Undecodable(_))) {

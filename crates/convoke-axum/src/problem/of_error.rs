@@ -61,7 +61,7 @@ fn of<E>(error: &SendError<E>) -> ProblemDetails {
         SendError::NotReady => away(
             "not-ready",
             "Not ready",
-            "the read model is being built or is behind, and no other node is available",
+            "the node is unhealthy, or its read model is incomplete, is being built or is behind, and no other node is available",
         ),
         SendError::NotLeader { leader } => away(
             "not-leader",

@@ -287,3 +287,15 @@ async fn a_subject_that_the_user_may_not_use_is_named_at_once() {
     check(&["send", "a.v1"], "_INBOX.bob", "may not subscribe to _INBOX.bob.");
     check(&["tail", "b.v1"], "_INBOX.ann", "may not subscribe to convoke.evt.*.b.v1");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_reaches_an_unready_node_is_sent_again() {
+    let Some(world) = World::start("an unready node").await else { return };
+    let transport = Transport::connect(world.nats.url()).await.expect("a good address");
+    let app = App::new("seats").node("n2").stores(transport.stores()).transport(transport).function(free);
+    let app = app.health_check("printer", || std::future::ready(Err::<(), _>("no paper")));
+    let _unready = app.start().await.expect("it starts");
+    for _ in 0..12 {
+        assert_eq!(world.convoke(&["query", "seats.free.v1"]).ended(0).stdout, "98\n");
+    }
+}

@@ -43,7 +43,7 @@ pub enum SendError<E> {
     #[error("overloaded")]
     Overloaded,
     /// No node was ready, or the read model is being built, lacks events or was not fresh in time. The handler did not run.
-    #[error("not ready: the node's read model is behind")]
+    #[error("not ready: the node is unhealthy, or its read model is incomplete or behind")]
     NotReady,
     /// Only the leader handles this message, and this node is not the leader. The handler did not run.
     #[error("not the leader{}", .leader.as_ref().map(|l| format!(", ask {l}")).unwrap_or_default())]
@@ -156,7 +156,7 @@ pub enum DeliveryError {
     #[error("overloaded")]
     Overloaded,
     /// This node is not ready, or the read model is being built, lacks events or was not fresh in time.
-    #[error("not ready: the node's read model is behind")]
+    #[error("not ready: the node is unhealthy, or its read model is incomplete or behind")]
     NotReady,
     /// This node is not the leader.
     #[error("not the leader")]
