@@ -114,6 +114,10 @@ impl Coordinator for Lease {
         Ok(())
     }
 
+    fn set_candidate(&self, is_candidate: bool) {
+        self.standing.is_candidate.send_replace(is_candidate);
+    }
+
     fn leadership(&self) -> watch::Receiver<Leadership> {
         self.standing.watch()
     }

@@ -41,6 +41,14 @@ pub trait Coordinator: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Sets whether this node should try to become the leader, which it should by default. It does not end a current term.
+    ///
+    /// It is `false` while the node's views keep its leader-only handlers from running. The first call precedes
+    /// [`start`](Self::start). A coordinator may ignore it.
+    fn set_candidate(&self, is_candidate: bool) {
+        let _ = is_candidate;
+    }
+
     /// Returns a receiver for this node's view of the leader. The sender lives as long as the coordinator.
     fn leadership(&self) -> watch::Receiver<Leadership>;
 
@@ -81,7 +89,7 @@ pub trait Coordinator: Send + Sync + 'static {
     /// Transfers leadership, if this node is the leader and a successor is available.
     ///
     /// It is called during shutdown, after all leader-only work has ended and while the node can still
-    /// forward requests.
+    /// forward requests. In edition 2027, it is also called on a running leader whose views will never be ready.
     fn resign(&self, deadline: Instant) -> BoxFuture<'_, ()> {
         let _ = deadline;
         Box::pin(async {})

@@ -139,6 +139,10 @@ pub(crate) struct HandlerEndpoint {
     pub(crate) counters: HandlerCounters,
     pub(crate) gate: AdmissionGate,
     pub(crate) circuit: HandlerCircuit,
+    /// True while the node is unready, and leaves this handler's requests and jobs to other nodes.
+    pub(crate) yields: AtomicBool,
+    /// True while the node is about to stop, and leaves this handler's jobs to other nodes.
+    pub(crate) yields_jobs: AtomicBool,
     /// `None` if the handler has no limits across nodes.
     limits: Option<Box<SharedLimits>>,
     /// Stored messages line up here for admission, so that a request waits behind one of them and not behind a backlog.
@@ -186,6 +190,8 @@ impl HandlerEndpoint {
             metrics: HandlerMetrics::new(node, info.name, &info.title),
             gate: AdmissionGate::new(concurrency, config.queue_max),
             circuit: HandlerCircuit::default(),
+            yields: AtomicBool::new(false),
+            yields_jobs: AtomicBool::new(false),
             timeout: info.options.timeout.unwrap_or(config.handler_timeout),
             attempts_max: info.options.attempts.unwrap_or(config.attempts_max),
             backoff: info.options.backoff.unwrap_or(config.backoff),
@@ -223,7 +229,7 @@ impl HandlerEndpoint {
 
     /// Like `admit_run`, for a request. A job that has been delivered still runs, because each redelivery counts against it.
     pub(crate) fn admit_request(&self, node: &NodeInner) -> Result<(), DeliveryError> {
-        if node.yielded.contains(self) { Err(DeliveryError::NotReady) } else { self.admit_run(node) }
+        if self.yields.load(Ordering::Relaxed) { Err(DeliveryError::NotReady) } else { self.admit_run(node) }
     }
 
     /// The deadline of a run for this caller.
@@ -242,7 +248,7 @@ impl HandlerEndpoint {
     /// Returns `true` if it handles commands or queries, and would see only a part of the views or of its projection now.
     fn awaits_read_model(&self, node: &NodeInner) -> bool {
         let HandlerInfo { kind, read, .. } = &self.info;
-        ((node.is_replaying() || node.view_gaps.hold_requests()) && *kind != MessageKind::Event)
+        (node.views_hold_requests() && *kind != MessageKind::Event)
             || match read.reads {
                 Some(name) => node.projections.holds_queries(name),
                 None => read.is_fresh && node.view_gaps.hold_fresh_queries(),
@@ -251,7 +257,7 @@ impl HandlerEndpoint {
 
     /// Returns `true` if its commands or queries must go to another node, or wait.
     pub(crate) fn is_unready(&self, node: &NodeInner) -> bool {
-        self.awaits_read_model(node) || node.yielded.contains(self)
+        self.awaits_read_model(node) || self.yields.load(Ordering::Relaxed)
     }
 
     /// Returns `true` if a run may have to be repeated.

@@ -21,6 +21,24 @@ pub(crate) use views::FreshViews;
 /// half of the remaining time.
 const REPLY_MARGIN: Duration = Duration::from_secs(1);
 
+impl NodeInner {
+    /// Returns `true` if no command or query may run, because the views are being replayed or lack dropped events.
+    pub(crate) fn views_hold_requests(&self) -> bool {
+        self.is_replaying() || self.view_gaps.hold_requests()
+    }
+
+    pub(crate) fn leader_only_names(&self) -> impl Iterator<Item = &'static str> {
+        self.endpoints.values().filter(|one| one.info.options.leader.is_some()).map(|one| one.info.name)
+    }
+
+    /// Keeps the node from leading while it would reject every leader-only request.
+    pub(crate) fn update_candidacy(&self) {
+        if let Some(leading) = self.leading.as_ref().filter(|_| self.leader_only_names().next().is_some()) {
+            leading.coordinator.set_candidate(!self.views_hold_requests());
+        }
+    }
+}
+
 impl HandlerEndpoint {
     /// Waits until the handler's read model is fresh.
     pub(crate) async fn wait_until_fresh(

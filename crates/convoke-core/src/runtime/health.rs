@@ -1,5 +1,5 @@
 //! Assembles a node's health from its state and its table of problems.
-use std::{fmt, time::Duration};
+use std::{fmt, sync::atomic::Ordering, time::Duration};
 
 use futures_util::future::{join, join_all};
 use tokio::time::timeout;
@@ -164,7 +164,7 @@ impl NodeInner {
         };
         // A node that reports itself ready takes requests from that moment.
         if !health.lacks_dependency() {
-            self.yielded.clear();
+            self.endpoints.values().for_each(|handler| handler.yields.store(false, Ordering::Relaxed));
         }
         health
     }

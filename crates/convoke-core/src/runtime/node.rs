@@ -34,7 +34,6 @@ use crate::{
         mediator::RetryBudget,
         metrics::CallMetrics,
         projection::Projections,
-        readiness::YieldedHandlers,
         shared::NodeShared,
     },
 };
@@ -80,7 +79,6 @@ pub(crate) struct NodeInner {
     pub(crate) fresh_views: Option<FreshViews>,
     pub(crate) projections: Projections,
     pub(crate) view_gaps: ViewGaps,
-    pub(crate) yielded: YieldedHandlers,
     /// Serves the requests that other nodes forward to this node as their leader.
     pub(crate) forwarded: OnceLock<ForwardedRequests>,
     /// True once the node reports that it is stopping, which can precede the shutdown.
@@ -130,6 +128,7 @@ impl NodeInner {
 
     pub(crate) fn views_caught_up(&self) {
         self.replaying.store(false, Ordering::Release);
+        self.update_candidacy();
         self.replayed.notify_one();
     }
 

@@ -4,10 +4,7 @@
 //! never looks absent. If no other node is ready, this one keeps serving, because the problem may not affect every handler.
 use std::{
     collections::HashSet,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
@@ -19,7 +16,7 @@ use tracing::info;
 
 use crate::{
     backend::report::{NodeAnswer, NodeQuestion},
-    runtime::{dispatch::HandlerEndpoint, node::NodeInner, report::GATHER_FOR},
+    runtime::{node::NodeInner, report::GATHER_FOR},
 };
 
 /// The pause between checks of a ready node. Each check writes to the store.
@@ -30,41 +27,52 @@ const CONFIRM_AFTER: Duration = Duration::from_secs(3);
 const RECHECK_EVERY: Duration = Duration::from_millis(500);
 /// How long a start waits for the views.
 const SHORT_REPLAY: Duration = Duration::from_millis(500);
+/// The pause between attempts to give up leadership. The successor may be unready too, and hand it back.
+const RESIGN_EVERY: Duration = Duration::from_secs(60);
 
-/// For each handler, by its place, true while the node leaves its messages to other nodes.
-pub(crate) struct YieldedHandlers(Box<[AtomicBool]>);
-
-impl YieldedHandlers {
-    pub(crate) fn new(handlers: usize) -> Self {
-        Self((0..handlers).map(|_| AtomicBool::new(false)).collect())
-    }
-
-    pub(crate) fn contains(&self, handler: &HandlerEndpoint) -> bool {
-        self.0[handler.place].load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn clear(&self) {
-        self.0.iter().for_each(|yields| yields.store(false, Ordering::Relaxed));
-    }
-
-    fn is_empty(&self) -> bool {
-        !self.0.iter().any(|yields| yields.load(Ordering::Relaxed))
-    }
-}
-
-/// Decides whether a starting node takes requests, and returns the task that keeps deciding. It must precede the consumers and
+/// Decides whether a starting node takes requests, and returns the tasks that keep deciding. It must precede the consumers and
 /// the queue groups, and the node must not answer questions yet: it would report a health that lacks them.
 pub(crate) async fn watch(node: &Arc<NodeInner>) -> JoinSet<()> {
+    node.update_candidacy();
+    let (mut tasks, is_networked) = (JoinSet::new(), node.transport.capability().networked);
+    if is_networked && node.is_replaying() && node.view_gaps.need_all_events() {
+        tasks.spawn(watch_stream(node.clone()));
+    }
+    tasks.spawn(yield_jobs_while_draining(node.clone()));
     // Nodes of one process share their broker and stores, so only their own checks tell them apart.
-    let can_differ = node.transport.capability().networked || !node.health_checks.is_empty();
+    let can_differ = is_networked || !node.health_checks.is_empty();
     if node.endpoints.is_empty() || !can_differ {
-        return JoinSet::new();
+        return tasks;
     }
     let is_unready = node.starts_unready().await;
     if is_unready {
         yield_handlers(node, &handled_by_ready_nodes(node).await);
     }
-    JoinSet::from_iter([keep_checking(node.clone(), is_unready)])
+    tasks.spawn(keep_checking(node.clone(), is_unready));
+    tasks
+}
+
+/// Reports the first event that the stream drops, because the views could not be rebuilt after that.
+async fn watch_stream(node: Arc<NodeInner>) {
+    loop {
+        sleep(CHECK_EVERY).await;
+        if node.transport.event_range(Instant::now() + CHECK_EVERY).await.is_ok_and(|range| range.first > 1) {
+            return node.view_gaps.note_stream_dropped();
+        }
+    }
+}
+
+/// Between the stop notice and the shutdown, leaves new jobs to ready nodes. Without one, this node keeps taking them, because
+/// the requests that it still serves may wait for them.
+async fn yield_jobs_while_draining(node: Arc<NodeInner>) {
+    let _ = node.announced.subscribe().wait_for(|announced| *announced).await; // the sender lives in the node
+    while !node.is_stopping() && !node.endpoints.is_empty() {
+        let handled = handled_by_ready_nodes(&node).await;
+        for (name, handler) in &node.endpoints {
+            handler.yields_jobs.store(handled.contains(*name), Ordering::Relaxed);
+        }
+        sleep(RECHECK_EVERY).await;
+    }
 }
 
 /// Lets a short replay end, so that a request which follows the start needs no retry.
@@ -76,8 +84,9 @@ pub(crate) async fn wait_for_short_replay(node: &NodeInner) {
 
 async fn keep_checking(node: Arc<NodeInner>, mut was_unready: bool) {
     let is_unready = async || node.health().await.lacks_dependency();
+    let mut resign_at = Instant::now();
     loop {
-        sleep(match (was_unready, node.yielded.is_empty()) {
+        sleep(match (was_unready, takes_all(&node)) {
             (false, _) => CHECK_EVERY,
             (true, true) => CONFIRM_AFTER,
             (true, false) => RECHECK_EVERY,
@@ -90,6 +99,16 @@ async fn keep_checking(node: Arc<NodeInner>, mut was_unready: bool) {
             // The node may have become ready while it waited for the replies.
             if is_unready().await {
                 yield_handlers(&node, &handled);
+            }
+            if let Some(leading) = &node.leading
+                && leading.watch().borrow().is_leader()
+                // Only views that will never be ready count, because a coordinator may resign for good.
+                && node.view_gaps.hold_requests()
+                && node.leader_only_names().any(|name| handled.contains(name))
+                && Instant::now() >= resign_at
+            {
+                resign_at = Instant::now() + RESIGN_EVERY;
+                leading.coordinator.resign(Instant::now() + CHECK_EVERY).await;
             }
         }
     }
@@ -108,14 +127,18 @@ async fn handled_by_ready_nodes(node: &NodeInner) -> HashSet<String> {
     names
 }
 
+fn takes_all(node: &NodeInner) -> bool {
+    !node.endpoints.values().any(|handler| handler.yields.load(Ordering::Relaxed))
+}
+
 fn yield_handlers(node: &NodeInner, handled: &HashSet<String>) {
-    let took_all = node.yielded.is_empty();
+    let took_all = takes_all(node);
     for (name, handler) in &node.endpoints {
         // No other node can run a handler in the leader's place.
         let yields = handler.info.options.leader.is_none() && handled.contains(*name);
-        node.yielded.0[handler.place].store(yields, Ordering::Relaxed);
+        handler.yields.store(yields, Ordering::Relaxed);
     }
-    if took_all && !node.yielded.is_empty() {
+    if took_all && !takes_all(node) {
         info!(
             node = node.identity.node,
             "the node is not ready; leaving commands and queries to the ready nodes"

@@ -103,8 +103,7 @@ impl LeaseElection {
                 told = news.next() => self.hear(&told?),
                 _ = link.changed() => stale = true, // what was told meanwhile did not reach us
                 () = sleep_until(self.seen.free_at), if !free => {}
-                // what ran here in an earlier term has ended, too
-                () = standing.idle(), if free && self.newer.is_none() && !standing.leaving.is_cancelled() => match self.take().await {
+                () = standing.may_take(), if free && self.newer.is_none() && !standing.leaving.is_cancelled() => match self.take().await {
                     None => stale = true,
                     held => return held,
                 },

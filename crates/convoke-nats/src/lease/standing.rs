@@ -31,6 +31,8 @@ pub(super) struct LeaseStanding {
     /// What runs for the leader. Always closed, so that waiting for it ends whenever nothing runs.
     tenures: TaskTracker,
     trouble: Mutex<Option<String>>,
+    /// False while this node must leave a free lease to others.
+    pub(super) is_candidate: watch::Sender<bool>,
     /// Cancelled when this node leads no more for good.
     pub(super) leaving: CancellationToken,
 }
@@ -45,6 +47,7 @@ impl Default for LeaseStanding {
             named: watch::Sender::new(false),
             tenures,
             trouble: Mutex::new(Some("NATS is not ready yet".to_owned())),
+            is_candidate: watch::Sender::new(true),
             leaving: CancellationToken::new(),
         }
     }
@@ -90,6 +93,12 @@ impl LeaseStanding {
         self.tenures.wait().await;
     }
 
+    /// Waits until this node is a candidate, and the work of its earlier term has ended.
+    pub(super) async fn may_take(&self) {
+        drop(self.is_candidate.subscribe().wait_for(|is_candidate| *is_candidate).await); // the sender lives in self
+        self.idle().await;
+    }
+
     /// Waits until the record names this node no more.
     pub(super) async fn given_back(&self) {
         drop(self.named.subscribe().wait_for(|named| !named).await); // the sender lives in self
@@ -122,7 +131,8 @@ impl LeaseStanding {
         let (leadership, trouble) = (self.leadership.borrow().clone(), self.trouble.lock().clone());
         match (leadership, trouble) {
             (Leadership::NoLeader, None) => CoordinatorHealth::Down(
-                "there is no leader: one is elected when the last lease expires".to_owned(),
+                "there is no leader: one is elected when the last lease expires and a node's views are ready"
+                    .to_owned(),
             ),
             (Leadership::NoLeader, Some(why)) => {
                 CoordinatorHealth::Down(format!("there is no leader: {why}"))

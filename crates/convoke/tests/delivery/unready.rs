@@ -8,6 +8,8 @@ use std::{
 };
 
 use convoke::{App, Command, Context, Node, Outcome, Query, State, handler, in_process::InProcess};
+#[cfg(feature = "nats")]
+use convoke_testing::servers::NatsServer;
 use convoke_testing::{eventually, eventually_within};
 use serde::{Deserialize, Serialize};
 
@@ -84,18 +86,16 @@ async fn a_node_that_never_gets_ready_takes_only_what_no_ready_node_can() {
 }
 
 #[cfg(feature = "nats")]
+async fn on_nats(server: &NatsServer) -> App {
+    let transport = convoke::nats::Transport::connect(server.url()).await.expect("the server is there");
+    App::new("unready").stores(transport.stores()).transport(transport)
+}
+
+#[cfg(feature = "nats")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_never_gets_ready_takes_only_what_no_ready_node_can_over_nats() {
-    use convoke::nats::Transport;
-    use convoke_testing::servers::NatsServer;
-
     let Some(server) = NatsServer::start_or_skip("a node that never gets ready").await else { return };
-    check_broken_release(async || {
-        let transport = Transport::connect(server.url()).await.expect("the server is there");
-        let stores = transport.stores();
-        App::new("unready").transport(transport).stores(stores)
-    })
-    .await;
+    check_broken_release(async || on_nats(&server).await).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -111,4 +111,38 @@ async fn a_running_node_yields_while_it_is_unready_even_if_nothing_probes_it() {
     has_paper.store(true, Ordering::SeqCst);
     node.ready(PATIENCE).await.expect("it has paper again");
     assert_eq!(ask().await, "this");
+}
+
+async fn check_draining_node(app: impl AsyncFn() -> App) {
+    let (printed, has_paper) = (Printed::default(), Arc::new(AtomicBool::new(true)));
+    let node = start(app().await.node("this"), &printed, &has_paper).await;
+    let other = start(app().await.node("other"), &printed, &has_paper).await;
+    for one in [&other, &node] {
+        one.ready(PATIENCE).await.expect("it has paper");
+    }
+    let runners = async |jobs| {
+        for _ in 0..jobs {
+            node.mediator().enqueue(Print).await.expect("it is stored");
+        }
+        let runs = || printed.lock().expect("no handler panics");
+        eventually_within(PATIENCE, "the jobs run", async || runs().len() == jobs).await;
+        std::mem::take(&mut *runs())
+    };
+    node.stop_notice().give();
+    eventually_within(PATIENCE, "it yields", async || runners(ROUNDS).await == ["other"; ROUNDS]).await;
+    other.stop().await;
+    assert_eq!(runners(1).await, ["this"], "a request may be waiting for the job");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_draining_node_takes_only_the_jobs_that_no_ready_node_can() {
+    let bus = InProcess::new();
+    check_draining_node(async || App::new("unready").transport(bus.another_node())).await;
+}
+
+#[cfg(feature = "nats")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_draining_node_takes_only_the_jobs_that_no_ready_node_can_over_nats() {
+    let Some(server) = NatsServer::start_or_skip("a draining node").await else { return };
+    check_draining_node(async || on_nats(&server).await).await;
 }

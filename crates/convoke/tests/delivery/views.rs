@@ -99,6 +99,17 @@ async fn audit(_: Audit, State(shop): State<Shop>) -> Outcome<Audit> {
     Ok(())
 }
 
+/// Sends `Sell` once its node is stopping.
+#[derive(Debug, Clone, Serialize, Deserialize, Command)]
+#[command(name = "views.close.v1", reply = String)]
+struct Close;
+
+#[handler]
+async fn close(_: Close, cx: &Context) -> Outcome<Close> {
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    Ok(cx.mediator().send(Sell).await.unwrap_or_else(|error| error.to_string()))
+}
+
 async fn start(app: App, shop: &Shop) -> Node {
     app.state(shop.clone())
         .function(count)
@@ -208,9 +219,59 @@ async fn a_node_alone_answers_when_its_views_are_whole_and_says_so_before() {
     let refused = mediator.query(CountSold).timeout(Duration::from_secs(2)).await.expect_err("a part");
     assert!(matches!(refused, SendError::NotReady), "{refused:?}");
     assert_eq!(refused.executed(), Executed::No);
-    assert_eq!(refused.to_string(), "not ready: the node's read model is behind");
+    assert_eq!(
+        refused.to_string(),
+        "not ready: the node is unhealthy, or its read model is incomplete or behind"
+    );
     let waiting = tokio::spawn(async move { mediator.query(CountSold).await });
     tokio::task::yield_now().await; // it asks before the views are whole
     shop.open();
     assert_eq!(waiting.await.expect("no panic").expect("it waited"), ("second".to_owned(), SOLD));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stopping_node_calls_its_own_handlers_while_the_only_other_node_replays() {
+    let bus = InProcess::new();
+    let first = start_first(App::new("views").transport(bus.another_node()).function(close)).await;
+    let second =
+        start(App::new("views").node("second").transport(bus.another_node()), &Shop::new(PART)).await;
+    let stop = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        first.stop().await
+    };
+    let mediator = second.mediator();
+    let (seller, _) = tokio::join!(mediator.send(Close).into_future(), stop);
+    assert_eq!(seller.expect("it finishes"), "first");
+}
+
+#[cfg(feature = "nats")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_takes_the_lease_only_after_its_replay() {
+    use convoke::nats::{Lease, Transport};
+    use convoke_testing::servers::NatsServer;
+
+    #[handler(leader)]
+    async fn lead(_: Close, cx: &Context) -> Outcome<Close> {
+        Ok(cx.node().to_owned())
+    }
+
+    let Some(server) = NatsServer::start_or_skip("a lease during a replay").await else { return };
+    let app = async || {
+        let transport = Transport::connect(server.url()).await.expect("the server is there");
+        let app = App::new("views").stores(transport.stores()).transport(transport);
+        app.cluster(Lease::new().ttl(Duration::from_secs(2))).function(lead)
+    };
+    let leader = async |node: &Node| node.mediator().send(Close).timeout(Duration::from_secs(30)).await;
+    let (first, shop) = (start_first(app().await).await, Shop::new(PART));
+    let replaying = start(app().await.node("replaying"), &shop).await;
+    shop.has_counted(PART).await;
+    first.stop().await;
+    let third = start(app().await.node("third"), &Shop::new(SOLD)).await;
+    third.ready(Duration::from_secs(20)).await.expect("it has a leader");
+    assert_eq!(leader(&third).await.expect("the leader can run it"), "third");
+
+    third.stop().await;
+    shop.open();
+    replaying.ready(Duration::from_secs(20)).await.expect("a lone node leads after its replay");
+    assert_eq!(leader(&replaying).await.expect("it leads"), "replaying");
 }

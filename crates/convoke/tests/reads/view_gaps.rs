@@ -1,7 +1,9 @@
 //! A view that lacks events says so, and in edition 2027 it is not read as if it had them.
 use std::time::Duration;
 
-use convoke::{App, Failure, Handled, Node, SendError, handler, nats::async_nats};
+use convoke::{App, Command, Failure, Handled, Node, Outcome, SendError, handler, nats::async_nats};
+use convoke_testing::{Elections, eventually_within};
+use serde::{Deserialize, Serialize};
 
 use crate::{
     lab::{Lab, PATIENCE, publish, reports},
@@ -63,4 +65,32 @@ async fn in_the_edition_views_without_their_first_events_are_not_ready_unless_th
     let node = lab.start(viewing("n1").edition(2027).views_may_forget()).await;
     assert!(node.mediator().query(InView(2)).timeout(PATIENCE).await.unwrap());
     assert!(node.health().await.dependencies.iter().all(|one| one.name != "views"));
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, Command)]
+#[command(name = "reads.lead.v1")]
+struct Lead;
+
+#[handler(leader)]
+async fn lead(_: Lead) -> Outcome<Lead> {
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_node_reports_dropped_events_and_leads_in_place_of_one_that_lacks_them() {
+    let Some(lab) = Lab::nats("a stream that drops events").await else { return };
+    let elections = Elections::new();
+    let app = |node: &str| viewing(node).edition(2027).function(lead).cluster(elections.member(node));
+    let running = lab.start_unready(app("n1")).await;
+    elections.elect("n1");
+    running.ready(PATIENCE).await.unwrap();
+    publish(&running.mediator(), 1..3).await;
+    assert!(running.mediator().query(InView(2)).timeout(PATIENCE).await.unwrap());
+    lab.stream().await.purge().sequence(2).await.unwrap();
+    let _incomplete = lab.start_unready(app("n2")).await;
+    elections.elect("n2");
+    reports(&running, "will not become ready after a restart").await;
+    assert!(running.health().await.is_ready());
+    eventually_within(PATIENCE, "n2 resigns", async || elections.leader().as_deref() == Some("n1")).await;
+    running.mediator().send(Lead).timeout(PATIENCE).await.unwrap();
 }

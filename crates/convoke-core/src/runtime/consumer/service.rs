@@ -5,7 +5,7 @@ use std::{
     time::SystemTime,
 };
 
-use super::{ConsumerHandlers, Tracking, checkpoint::NodeCheckpoint, work::ArrivedMessage};
+use super::{ConsumerHandlers, EnteredMessage, Tracking, checkpoint::NodeCheckpoint, work::ArrivedMessage};
 use crate::{
     BoxFuture,
     backend::{
@@ -28,6 +28,12 @@ impl Consume for ConsumerService {
         let (consumer, arrived) = (self.0.clone(), ArrivedMessage::new(incoming, None));
         let entered = consumer.enter(&arrived); // before the first await, so that the order is the stream's
         Box::pin(async move {
+            // A broker still delivers the jobs that were asked for before `job_room` became 0.
+            if let Ok(EnteredMessage { works, .. }) = &entered
+                && works.first().is_some_and(|work| work.endpoint().yields_jobs.load(Ordering::Relaxed))
+            {
+                return Settled::HandBack;
+            }
             match consumer.handle_in_turn(&arrived, entered).await {
                 Settled::Done => consumer.save_checkpoint().await,
                 Settled::HandBack => Settled::HandBack,
@@ -91,7 +97,8 @@ impl Consume for ConsumerService {
 
     fn job_room(&self, name: &str) -> Option<usize> {
         let endpoint = &self.0.handlers.get(name)?.first()?.endpoint;
-        if endpoint.is_unready(&self.0.node) { Some(0) } else { endpoint.circuit.job_room() }
+        let declines = endpoint.is_unready(&self.0.node) || endpoint.yields_jobs.load(Ordering::Relaxed);
+        if declines { Some(0) } else { endpoint.circuit.job_room() }
     }
 
     fn needs_resume(&self) -> bool {

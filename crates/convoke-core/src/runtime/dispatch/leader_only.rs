@@ -83,6 +83,8 @@ impl EndpointServer {
                     }
                 }
                 Leadership::Follower { leader } => NotLeader { leader: Some(leader) }.into(),
+                // This node may be the next leader, so the caller must retry until its views are ready.
+                Leadership::NoLeader if node.views_hold_requests() => return Err(DeliveryError::NotReady),
                 Leadership::NoLeader => NotLeader::default().into(),
             };
             let again = give_up.min(Instant::now() + FORWARD_PAUSE);

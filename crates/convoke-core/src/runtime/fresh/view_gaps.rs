@@ -18,6 +18,9 @@ use crate::{
 
 const REMEDY: &str = "use a projection, or call `App::views_may_forget` if old events do not matter";
 
+const STREAM_DROPPED: &str =
+    "the stream has dropped events, so this node will not become ready after a restart";
+
 /// A stream that keeps events for a year or longer was configured to keep them for its views.
 const KEPT_FOR_GOOD: Duration = Duration::from_hours(365 * 24);
 
@@ -32,6 +35,8 @@ pub(crate) struct ViewGaps {
     /// The sequence number of the first message that the transport could not read.
     unreadable: OnceLock<u64>,
     has_skipped: AtomicBool,
+    /// True once the stream has dropped events that the views still have.
+    stream_dropped: AtomicBool,
 }
 
 impl ViewGaps {
@@ -39,9 +44,21 @@ impl ViewGaps {
         Self { is_strict: edition.is_2027(), may_forget, ..Self::default() }
     }
 
+    /// Returns `true` if the node is ready only if the views have read every event.
+    pub(crate) fn need_all_events(&self) -> bool {
+        self.is_strict && !self.may_forget
+    }
+
+    pub(crate) fn note_stream_dropped(&self) {
+        if self.expired.get().is_none() {
+            warn!("{STREAM_DROPPED}; {REMEDY}");
+            self.stream_dropped.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// Warns from the first start on, because the node would otherwise work until the stream drops its first event.
     pub(crate) fn warn_of_expiry(&self, max_age: Duration) {
-        if self.is_strict && !self.may_forget && !max_age.is_zero() && max_age < KEPT_FOR_GOOD {
+        if self.need_all_events() && !max_age.is_zero() && max_age < KEPT_FOR_GOOD {
             warn!(
                 ?max_age,
                 "once the stream has dropped an event, a node with views no longer becomes ready; {REMEDY}"
@@ -103,6 +120,8 @@ impl ViewGaps {
             self.expired.get().map(|text| problem(format!("{text}; {REMEDY}")).needed_if(self.is_strict));
         let unreadable =
             self.unreadable.get().map(|at| problem(format!("event {at} is missing: it is unreadable")));
-        expired.into_iter().chain(unreadable)
+        let dropped = self.stream_dropped.load(Ordering::Relaxed);
+        let dropped = dropped.then(|| problem(format!("{STREAM_DROPPED}; {REMEDY}")));
+        expired.or(dropped).into_iter().chain(unreadable)
     }
 }

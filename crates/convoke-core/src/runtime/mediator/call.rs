@@ -193,9 +193,9 @@ impl<'a, M: Message> Call<'a, M> {
                 }
                 None => response(node.transport.request(message, deadline).await),
             };
-            let reached_nobody =
-                own.is_none() && matches!(answered, Response::Failed(DeliveryError::NoHandler));
-            if reached_nobody && let Some(server) = mediator.draining_server(M::NAME) {
+            let nobody_took_it = own.is_none()
+                && matches!(answered, Response::Failed(DeliveryError::NoHandler | DeliveryError::NotReady));
+            if nobody_took_it && let Some(server) = mediator.draining_server(M::NAME) {
                 (own, now) = (Some(server), Instant::now());
                 continue;
             }
