@@ -4,6 +4,7 @@ use crate::{
     backend::store::{StoreError, StoreErrorKind},
     handler::behavior::{Answer, Delivered},
     message::{error::DeliveryError, outcome::Fault},
+    runtime::context::Context,
 };
 
 /// The causes of a fault that are searched for a store's error.
@@ -23,7 +24,7 @@ pub(crate) enum AttemptEnd {
 }
 
 impl AttemptEnd {
-    pub(crate) fn of(delivered: Delivered) -> Self {
+    pub(crate) fn of(delivered: Delivered, cx: &Context) -> Self {
         match delivered {
             Ok(answer) => Self::Completed(answer),
             Err(DeliveryError::Overloaded) => Self::NotAdmitted,
@@ -33,9 +34,22 @@ impl AttemptEnd {
                 _ if is_store_outage(&fault) => Self::StoreUnavailable(fault),
                 _ => Self::Failed(fault),
             },
+            Err(DeliveryError::TimedOut) => Self::Failed(timed_out(cx)),
             Err(other) => Self::Failed(Fault::new(other.to_string())),
         }
     }
+}
+
+/// A stored message has no caller, so the limit was the handler's own or a behaviour's.
+#[cold]
+fn timed_out(cx: &Context) -> Fault {
+    if !cx.remaining().is_zero() {
+        return Fault::new("the attempt exceeded the timeout of a behaviour, such as `Timeout`");
+    }
+    Fault::new(format!(
+        "the attempt exceeded its timeout of {:?}; if it needs longer, raise `#[handler(timeout)]` or `config.handler_timeout`",
+        cx.endpoint().timeout
+    ))
 }
 
 fn is_store_outage(fault: &Fault) -> bool {

@@ -308,7 +308,7 @@ impl<'a> Writer<'a> {
             let cx = Arc::new(cx);
             let delivered = endpoint.run(self.node, Delivery { body, cx: cx.clone() }).await;
             let outage = |problem: String| Halt::Outage(format!("{}: {problem}", fed.shown()));
-            match AttemptEnd::of(delivered) {
+            match AttemptEnd::of(delivered, &cx) {
                 // The transaction still holds what the failed run wrote.
                 AttemptEnd::Completed(_) if cx.attempt() > self.failures.saturating_add(1) => {
                     cx.log(|| error!("a behaviour ran a projection's handler again; rolling the batch back"));

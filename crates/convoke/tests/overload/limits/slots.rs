@@ -1,6 +1,10 @@
 use std::time::Duration;
 
-use convoke::{Command, Event, Handled, Outcome, State, behavior::ConcurrencyLimit, handler};
+use convoke::{
+    Command, Event, Handled, Outcome, State,
+    behavior::{ConcurrencyLimit, Timeout},
+    handler,
+};
 use convoke_testing::TestApp;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -62,6 +66,24 @@ async fn the_wait_for_a_concurrency_behavior_does_not_use_up_the_timeout() {
     }
     app.settled().await;
     assert_eq!((starts.count(), app.dead_letters().len()), (10, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_letter_names_the_timeout_that_its_attempt_exceeded() {
+    #[handler(timeout = "500ms", attempts = 1)]
+    async fn render_slowly(_: Render) -> Outcome<Render> {
+        sleep(WORK).await;
+        Ok(())
+    }
+    let own = "timeout of 500ms; if it needs longer, raise `#[handler(timeout)]` or `config.handler_timeout`";
+    for (limit, text) in [(SECOND, own), (SECOND / 10, "`Timeout`")] {
+        let app = Starts::default().app().function(render_slowly).behavior(Timeout::after(limit));
+        let app = TestApp::start(app).await;
+        app.enqueue(Render).await.unwrap();
+        app.settled().await;
+        let errors = app.dead_letters()[0].errors.join(": ");
+        assert!(errors.contains(text), "{errors}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
