@@ -23,6 +23,9 @@ use desk::{JobDesk, Wanted, refused, unexpected};
 
 /// How long `list` searches before it prints what it has, with the position at which to continue.
 const SEARCH_FOR: Duration = Duration::from_secs(10);
+/// A failed step may have had its effect, so a job that ended there would skip its compensation.
+const WHEN_CANCELLED: &str = "If the job has begun a step, this takes effect at its current or next wait. Until then it keeps \
+    running, and a failing step is still retried.";
 
 /// A job that was stored.
 #[derive(Debug, Serialize)]
@@ -54,7 +57,7 @@ pub(crate) async fn run(
             ask_about(flags, &JobRequest::Cancel { command: name.clone(), key: key.clone() }, settings)
                 .await?;
             let cancelled = serde_json::json!({ "command": name, "key": key, "cancelled": true });
-            printer.data(&cancelled, || format!("cancelled {name} {key}"));
+            printer.data(&cancelled, || format!("cancelled {name} {key}\n{WHEN_CANCELLED}"));
         }
     }
     Ok(Exit::Fine)

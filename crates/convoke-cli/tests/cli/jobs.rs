@@ -180,7 +180,7 @@ async fn a_workflow_is_shown_and_cancelled_and_bad_input_changes_nothing() {
     }
     assert!(matches!(job.state().await, Ok(JobState::Waiting { is_cancelled: false, .. })));
 
-    depot.convoke(&["jobs", "cancel", FULFIL, "order-7"]).ended(0).said(&["cancelled"]);
+    depot.convoke(&["jobs", "cancel", FULFIL, "order-7"]).ended(0).said(&["cancelled", "next wait"]);
     eventually("it compensates", async || matches!(job.state().await, Ok(JobState::Done(_)))).await;
     let done = depot.json(&["jobs", "show", FULFIL, "order-7"]);
     assert_eq!([&done["state"], &done["result"]], ["done", "released"]);
