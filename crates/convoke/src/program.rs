@@ -192,9 +192,11 @@ impl Program {
         }
         let telemetry = telemetry(self.app.name(), &variables)?;
         if reads_variables {
-            Settings::unused(&variables)
-                .iter()
-                .for_each(|name| warn!("ignoring the unknown environment variable {name}"));
+            for name in Settings::unused(&variables) {
+                let hint =
+                    intended_variable(&name, &variables).map(|meant| format!("; did you mean {meant}?"));
+                warn!("ignoring the unknown environment variable {name}{}", hint.unwrap_or_default());
+            }
             if !self.has_database() && settings.database != DatabaseSettings::default() {
                 warn!(
                     "ignoring the `database` settings: the program calls neither `database` nor `migrations`"
@@ -255,6 +257,17 @@ fn telemetry(service: &str, variables: &Variables) -> Result<Telemetry, Error> {
     config.start().map_err(start_error)
 }
 
+/// Returns the variable that accepts the value of an unknown one, whose name lacks its table or the `__` after it.
+fn intended_variable(name: &str, variables: &Variables) -> Option<String> {
+    let (key, value) = (name.strip_prefix("CONVOKE_")?, variables.get(name).ok()??);
+    let in_table = |table: &str| {
+        let key = key.strip_prefix(&format!("{table}_")).unwrap_or(key);
+        format!("CONVOKE_{table}__{key}")
+    };
+    let mut candidates = ["CONFIG", "HTTP", "NATS", "STORES", "REDIS", "DATABASE"].into_iter().map(in_table);
+    candidates.find(|candidate| Settings::read(&Variables::new([(candidate, &value)]), &[]).is_ok())
+}
+
 fn start_error(error: impl std::error::Error) -> Error {
     Error::start(error.to_string())
 }
@@ -271,5 +284,22 @@ impl IntoFuture for Program {
 impl fmt::Debug for Program {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Program").field("app", &self.app).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_variable_that_lacks_its_table_or_separator_gets_a_suggestion() {
+        for (name, meant) in [
+            ("CONVOKE_HANDLER_TIMEOUT", Some("CONVOKE_CONFIG__HANDLER_TIMEOUT")),
+            ("CONVOKE_CONFIG_HANDLER_TIMEOUT", Some("CONVOKE_CONFIG__HANDLER_TIMEOUT")),
+            ("CONVOKE_HTTP_DRAIN_DELAY", Some("CONVOKE_HTTP__DRAIN_DELAY")),
+            ("CONVOKE_NOD", None),
+        ] {
+            assert_eq!(intended_variable(name, &Variables::new([(name, "5s")])).as_deref(), meant, "{name}");
+        }
     }
 }
