@@ -70,7 +70,7 @@ fn of<E>(error: &SendError<E>) -> ProblemDetails {
         )
         .leader(leader.as_deref()),
         SendError::Unavailable(_) => {
-            away("unavailable", "Unavailable", "a required store or broker is unavailable")
+            away("unavailable", "Unavailable", "the operation is paused, or a dependency is unavailable")
         }
         SendError::Disconnected => named(
             StatusCode::BAD_GATEWAY,

@@ -51,7 +51,7 @@ pub enum SendError<E> {
         /// The leader's address, if it is known.
         leader: Option<String>,
     },
-    /// A required store or broker is unavailable. The handler did not run.
+    /// A required store or broker is unavailable, or the handler is paused. The handler did not run.
     #[error("unavailable: {0}")]
     Unavailable(String),
     /// The connection was lost before the reply arrived. The handler may have run.
@@ -164,7 +164,7 @@ pub enum DeliveryError {
         /// The leader's address, if it is known.
         leader: Option<String>,
     },
-    /// A required store or broker is unavailable.
+    /// A required store or broker is unavailable, or the handler is paused.
     #[error("unavailable: {0}")]
     Unavailable(String),
     /// The connection was lost before the reply arrived.

@@ -117,6 +117,13 @@ async fn a_store_that_is_away_is_503_without_saying_where_it_was() {
 }
 
 #[tokio::test]
+async fn a_pause_is_503_without_naming_the_handler() {
+    let answer = ending(|| DeliveryError::Unavailable("the handler `Mails::confirm` is paused".into())).await;
+    let problem = check_away(&answer, "unavailable").to_string();
+    assert!(problem.contains("paused") && !problem.contains("Mails"), "{problem}");
+}
+
+#[tokio::test]
 async fn a_lost_connection_is_502() {
     check(&ending(|| DeliveryError::Disconnected).await, 502, "disconnected", "unknown");
 }

@@ -184,7 +184,7 @@ impl RetryLoop {
                 }
                 answered => answered,
             };
-            let next = match AttemptEnd::of(delivered) {
+            let next = match AttemptEnd::of(delivered, &cx) {
                 AttemptEnd::Completed(answer) => {
                     node.failing.works(work.title());
                     work.count_delivered();

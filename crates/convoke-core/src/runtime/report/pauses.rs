@@ -2,7 +2,6 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use tracing::info;
 
 use super::{JobAdminError, JobAdminErrorKind};
 use crate::{
@@ -80,10 +79,7 @@ impl PauseAdmin {
             paused.is_some()
         });
         stored.await.map_err(|error| unconfirmed(&error))?;
-        let paused =
-            paused.ok_or_else(|| invalid(format!("{PAUSES_MAX} handlers are paused; resume one first")))?;
-        info!(handler, reason, "a handler was paused by an operator");
-        Ok(paused)
+        paused.ok_or_else(|| invalid(format!("{PAUSES_MAX} handlers are paused; resume one first")))
     }
 
     /// Ends a handler's pause and returns it, or returns `None` if the handler was not paused.
@@ -103,7 +99,6 @@ impl PauseAdmin {
         });
         stored.await.map_err(|error| unconfirmed(&error))?;
         let Some(ended) = ended.map(shown) else { return name.map(|()| None) };
-        info!(handler = ended.handler, "a handler was resumed by an operator");
         Ok(Some(ended))
     }
 
