@@ -15,7 +15,10 @@ pub(crate) fn commit() -> Script {
 }
 
 pub(crate) fn outbox_settle() -> Script {
-    Script::new(include_str!("../../crates/convoke-redis/src/lua/outbox_settle.lua"))
+    Script::new(concat!(
+        include_str!("../../crates/convoke-redis/src/lua/outbox_settle.lua"),
+        include_str!("../../crates/convoke-redis/src/lua/outbox_batch.lua")
+    ))
 }
 
 /// Inserts the functions for claims after the first line, which may hold the script's flags.

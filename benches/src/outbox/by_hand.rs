@@ -31,6 +31,7 @@ const LEASE_MS: u64 = 4_000;
 const RETENTION_MS: u64 = 24 * 3_600_000;
 const ROWS_MAX: u64 = 100_000;
 const BATCH_MAX: u64 = 128;
+const BATCH_BYTES_MAX: u64 = 1024 * 1024;
 /// The name of the only relay.
 const RELAY: &str = "by-hand";
 /// The values that come before the rows in the answer of `outbox_settle.lua`.
@@ -84,7 +85,7 @@ impl Commands {
         while !rows.is_empty() {
             try_join_all(rows.iter().map(|row| self.publish(row))).await?;
             let mut settle = self.settle.key(&slot_keys[..]);
-            settle.arg((RELAY, fence, LEASE_MS, BATCH_MAX, rows.len()));
+            settle.arg((RELAY, fence, LEASE_MS, BATCH_MAX, BATCH_BYTES_MAX, rows.len()));
             for row in &rows {
                 settle.arg((&row.place, ""));
             }

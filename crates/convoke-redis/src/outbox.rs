@@ -28,8 +28,8 @@ use crate::slot::Slot;
 use crate::stores::Stores;
 
 static COMMIT: LazyLock<LuaScript> = LazyLock::new(|| LuaScript::on_claims(include_str!("lua/commit.lua")));
-static TAKE: LazyLock<LuaScript> = LazyLock::new(|| LuaScript::new(include_str!("lua/outbox_take.lua")));
-static SETTLE: LazyLock<LuaScript> = LazyLock::new(|| LuaScript::new(include_str!("lua/outbox_settle.lua")));
+static TAKE: LazyLock<LuaScript> = LazyLock::new(|| with_batch(include_str!("lua/outbox_take.lua")));
+static SETTLE: LazyLock<LuaScript> = LazyLock::new(|| with_batch(include_str!("lua/outbox_settle.lua")));
 static GIVE_BACK: LazyLock<LuaScript> =
     LazyLock::new(|| LuaScript::new(include_str!("lua/outbox_give_back.lua")));
 
@@ -91,7 +91,8 @@ impl OutboxStore for Stores {
                 .call(&[&keys.rows, &keys.lease, &keys.set_aside])
                 .replicated_if(has_rows)
                 .text(outbox.relay);
-            slot_state(self.run(take.text(ms(outbox.lease)).text(outbox.batch_max)).await?)
+            let take = take.text(ms(outbox.lease)).text(outbox.batch_max).text(RowBatch::BYTES_MAX);
+            slot_state(self.run(take).await?)
         })
     }
 
@@ -108,10 +109,10 @@ impl OutboxStore for Stores {
                 .replicated_if(has_rows)
                 .text(outbox.relay);
             let settle = settle.text(slot_lease.fence).text(ms(outbox.lease)).text(outbox.batch_max);
-            let settle =
-                rows.iter().fold(settle.text(rows.len()), |settle, RowResult { place, set_aside }| {
-                    settle.text(place).bytes(set_aside.as_deref().map_or(b"", problem))
-                });
+            let settle = settle.text(RowBatch::BYTES_MAX).text(rows.len());
+            let settle = rows.iter().fold(settle, |settle, RowResult { place, set_aside }| {
+                settle.text(place).bytes(set_aside.as_deref().map_or(b"", problem))
+            });
             slot_state(self.run(settle).await?)
         })
     }
@@ -249,6 +250,10 @@ impl Stores {
             RoutingKey::Checkpoint(text) | RoutingKey::Text(text) => keys.slot_of(text),
         }
     }
+}
+
+fn with_batch(source: &str) -> LuaScript {
+    LuaScript::new(&[source, include_str!("lua/outbox_batch.lua")].concat())
 }
 
 fn commit_in(writes: &Writes) -> Result<&Commit, StoreError> {

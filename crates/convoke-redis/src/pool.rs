@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use convoke_core::backend::{backoff::Backoff, store::StoreError, sync::Mutex};
 use redis::{Cmd, ErrorKind, RedisError, RedisResult, ServerErrorKind, Value};
-use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{debug, info, warn};
 
@@ -25,6 +24,7 @@ mod endpoint;
 mod primary;
 mod sentinel_url;
 mod sentinels;
+mod subscription;
 mod watchdog;
 
 use attempt::CallAttempt;
@@ -32,6 +32,7 @@ use client::RedisClient;
 use endpoint::invalid_settings;
 pub(crate) use endpoint::{RedisEndpoint, ServerAddress};
 pub(crate) use sentinels::{MonitoredPrimary, Sentinel, Sentinels};
+use subscription::Subscription;
 use watchdog::SilenceWatchdog;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
@@ -55,7 +56,8 @@ pub(crate) struct WatchedConnection {
 struct ConnectionLine {
     wire: RedisClient,
     watchdog: Mutex<SilenceWatchdog>,
-    listening: OnceCell<()>,
+    /// It is replaced together with the wire, because it takes the same way to the server.
+    subscription: tokio::sync::Mutex<Subscription>,
 }
 
 /// The operation of one call.
@@ -179,19 +181,11 @@ impl WatchedConnection {
         Ok(true)
     }
 
-    /// Makes wake-ups arrive, once per connection. Who may not subscribe waits by looking.
+    /// Makes wake-ups arrive. A user who may not subscribe polls instead.
     pub(crate) async fn listen(&self) {
         let line = self.line();
-        let deadline = Instant::now() + self.attempt_timeout;
-        let subscribe =
-            line.listening.get_or_try_init(async || match line.wire.subscribe(&self.channel).await {
-                Err(error) if verdict(&error) == AnswerVerdict::Lasting => {
-                    warn!(%error, "Redis rejected the subscription; waiting callers will poll");
-                    Ok(())
-                }
-                subscribed => subscribed,
-            });
-        match timeout_at(deadline, subscribe).await {
+        let subscribe = async { line.subscription.lock().await.confirm(self).await };
+        match timeout_at(Instant::now() + self.attempt_timeout, subscribe).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => debug!(%error, "Redis notifications are unavailable for now"),
             Err(_) => debug!("Redis notifications are unavailable for now"),
@@ -246,7 +240,7 @@ impl WatchedConnection {
 
 impl ConnectionLine {
     fn new(wire: RedisClient, watchdog: SilenceWatchdog) -> Self {
-        Self { wire, watchdog: Mutex::new(watchdog), listening: OnceCell::new() }
+        Self { wire, watchdog: Mutex::new(watchdog), subscription: Default::default() }
     }
 }
 

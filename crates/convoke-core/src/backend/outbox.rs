@@ -42,6 +42,7 @@ pub use split_commit::{RowsBySlot, SplitCommit};
 ///   if the token is stale.
 /// - A row stays until it is settled. Settling a slot's last row ends the lease. Otherwise `settle` renews
 ///   the lease and returns the next rows.
+/// - A batch has at most [`RelaySettings::batch_max`] rows. It should end at [`RowBatch::BYTES_MAX`], and not earlier.
 /// - An error of kind [`StoreErrorKind::Unavailable`](super::store::StoreErrorKind) means that the outcome is
 ///   unknown.
 pub trait OutboxStore: Send + Sync + 'static {
@@ -340,6 +341,11 @@ pub struct RowBatch {
     pub fence: u64,
     /// The rows, each with its place.
     pub rows: Vec<(String, StagedRow)>,
+}
+
+impl RowBatch {
+    /// A store ends a batch with the row that brings it to this many bytes.
+    pub const BYTES_MAX: usize = 1024 * 1024;
 }
 
 /// The result of relaying one row.

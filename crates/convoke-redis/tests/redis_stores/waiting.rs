@@ -68,10 +68,11 @@ async fn wake_ups_come_again_after_a_lost_connection() {
     let Some(server) = RedisServer::start_or_skip(test).await else { return };
     let (proxy, url) = proxied(&server).await;
     check_wake_up(&server, Config::new(url), "k", async || {
+        let before = proxy.connections();
         proxy.cut();
         eventually("both subscribe again", async || {
             let count = server.ask("PUBSUB NUMSUB convoke:changed").await.expect("it can be asked");
-            proxy.connections() > 4 && count.trim_end().ends_with(":1")
+            proxy.connections() > before && count.trim_end().ends_with(":1")
         })
         .await;
     })

@@ -34,9 +34,17 @@ static TAKE: Statement = Statement::new(
         AND (relay = $3 OR lease_until <= {now} OR lease_until > {now} + $4 + 30000)
     RETURNING waiting, set_aside, fence",
 );
+/// The first `$3` rows, up to the one with which they reach `$4` bytes. Neither database reads a message to find its length.
 static ROWS: Statement = Statement::new(
     "SELECT place, {now} - stored_at, id, message FROM convoke_outbox
-    WHERE scope = $1 AND slot = $2 AND problem = '' ORDER BY place LIMIT $3",
+    WHERE scope = $1 AND slot = $2 AND problem = '' AND place <= (
+        SELECT max(place) FROM (
+            SELECT place, sum(bytes) OVER (ORDER BY place) - bytes AS earlier FROM (
+                SELECT place, length(message) AS bytes FROM convoke_outbox
+                WHERE scope = $1 AND slot = $2 AND problem = '' ORDER BY place LIMIT $3
+            ) AS head
+        ) AS summed WHERE earlier < $4
+    ) ORDER BY place LIMIT $3",
 );
 static REMOVE: Statement = Statement::new(
     "DELETE FROM convoke_outbox WHERE scope = $1 AND slot = $2 AND problem = '' AND place IN ({numbers})
@@ -186,7 +194,8 @@ impl<D: SqlDatabase> OutboxSlots<D> {
             return Ok(SlotState { set_aside, ..SlotState::default() });
         }
         let rows_max = if fence.is_some() { SqlValue::count(outbox.batch_max) } else { SqlValue::count(1) };
-        let found = self.lanes.read(&ROWS, &[scope, slot, rows_max]).await?;
+        let found =
+            self.lanes.read(&ROWS, &[scope, slot, rows_max, SqlValue::count(RowBatch::BYTES_MAX)]).await?;
         state_with(found, waiting, set_aside, fence)
     }
 }

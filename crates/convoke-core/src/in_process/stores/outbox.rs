@@ -83,7 +83,12 @@ impl OutboxSlot {
     }
 
     fn slot_state(&self, outbox: &RelaySettings, fence: Option<u64>, now: Instant) -> SlotState {
-        let rows = self.rows.iter().take(outbox.batch_max);
+        let mut bytes = 0;
+        let rows = self.rows.iter().take(outbox.batch_max).take_while(|waiting| {
+            let has_room = bytes < RowBatch::BYTES_MAX;
+            bytes += waiting.row.bytes.len();
+            has_room
+        });
         let rows: Vec<_> = rows.map(|waiting| (waiting.place.clone(), waiting.row.clone())).collect();
         SlotState {
             waiting: self.rows.len() as u64,

@@ -87,9 +87,10 @@ impl NodeShared {
             self.settle_rows(relay, SlotLease { slot, fence: held.batch.fence }, &[], false).await;
             return;
         }
-        let Some((held, published)) = self.without_repeats(relay, slot, held).await else { return };
-        let (mut next, mut since) = (Some(held.batch), held.since);
-        while let Some(RowBatch { fence, rows }) = next {
+        let (mut next, mut unchecked) = (Some(held), relay.outbox.batch_max);
+        while let Some(held) = next {
+            let Some((held, published)) = self.without_repeats(relay, slot, held).await else { return };
+            let HeldRows { batch: RowBatch { fence, rows }, since, waited } = held;
             let slot_lease = SlotLease { slot, fence };
             // Within this no other relay can have the slot: the store's clock started the lease no earlier.
             let deadline = since + relay.outbox.lease.mul_f64(0.6);
@@ -98,8 +99,13 @@ impl NodeShared {
             if let Some(relayed) = relayed.take_if(|_| settled.len() == rows.len()) {
                 let _ = relayed.send(()); // nobody may be waiting
             }
-            since = Instant::now();
-            next = self.settle_rows(relay, slot_lease, &settled, goes_on).await;
+            // An earlier relay's batch may reach further than one that the store has ended at its limit in bytes.
+            unchecked = unchecked.saturating_sub(settled.len());
+            let is_cut = || rows.iter().map(|(_, row)| row.bytes.len()).sum::<usize>() >= RowBatch::BYTES_MAX;
+            let waited = waited.filter(|_| unchecked > 0 && is_cut()).map(|waited| waited + since.elapsed());
+            let since = Instant::now();
+            let batch = self.settle_rows(relay, slot_lease, &settled, goes_on).await;
+            next = batch.map(|batch| HeldRows { batch, since, waited });
         }
     }
 
