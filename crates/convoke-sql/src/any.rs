@@ -13,6 +13,9 @@ macro_rules! on_either {
 }
 
 // These use `on_either!`, so they are declared after it.
+mod borrowed;
+#[cfg(feature = "postgres")]
+mod client_check;
 mod database;
 mod migration;
 mod pool;

@@ -1,5 +1,6 @@
 //! What the stores need of a database.
 pub(crate) mod check;
+pub(crate) mod interrupt;
 pub(crate) mod sqlite_file;
 
 use std::time::Duration;
@@ -21,6 +22,7 @@ use crate::base::{
     statement::Dialect,
 };
 use check::Examined;
+use interrupt::Interrupt;
 
 /// The longest time that a transaction may be idle while it holds locks on Convoke's tables. Its process is frozen or cut off then,
 /// and Postgres ends it.
@@ -56,9 +58,16 @@ pub trait SqlDatabase: Database + Sized {
     /// The number of the stores' own connections for each kind of work.
     #[doc(hidden)]
     fn shares(config: &Config) -> Option<ConnectionShares>;
-    /// The options of the stores' own pools.
+    /// The options of the stores' own pools. SQLite's writer watches the interrupt.
     #[doc(hidden)]
-    fn pool_options(pool: &Pool<Self>) -> PoolOptions<Self>;
+    fn pool_options(pool: &Pool<Self>, interrupt: &Interrupt) -> PoolOptions<Self>;
+    /// Has the connection watch a new interrupt, if the database runs in this process.
+    #[doc(hidden)]
+    fn make_interruptible(
+        _connection: &mut Self::Connection,
+    ) -> Option<BoxFuture<'_, Result<Interrupt, sqlx::Error>>> {
+        None
+    }
     /// The options of the stores' own connections.
     #[doc(hidden)]
     fn connect_options(options: &ConnectOptions<Self>) -> ConnectOptions<Self>;
@@ -78,15 +87,16 @@ pub trait SqlDatabase: Database + Sized {
     /// The statement that begins a transaction of the stores. The database may end it after it was idle for `idle_max`.
     #[doc(hidden)]
     fn begin(durability: Durability, idle_max: Duration) -> SqlStr;
-    /// The statement that begins a handler's transaction. It fails if the server is read-only.
+    /// The statement that begins a handler's transaction. It fails if the server is read-only. With `checks_client`, closing the
+    /// connection ends a running statement.
     #[doc(hidden)]
-    fn begin_for_handler(idle_max: Duration) -> SqlStr;
+    fn begin_for_handler(idle_max: Duration, checks_client: bool) -> SqlStr;
     /// The statement that begins the batch of a projection, with the guard that [`Dialect::end_batch`] removes.
     #[doc(hidden)]
-    fn begin_batch(idle_max: Duration) -> SqlStr;
+    fn begin_batch(idle_max: Duration, checks_client: bool) -> SqlStr;
     /// The statement that returns the session of a handler's new transaction, if other sessions can watch it.
     #[doc(hidden)]
-    fn identify_session(_idle_max: Duration) -> Option<SqlStr> {
+    fn identify_session(_idle_max: Duration, _checks_client: bool) -> Option<SqlStr> {
         None
     }
     /// The statement that gives a handler's transaction the timeouts of the stores, and sets the savepoint `convoke`.

@@ -81,6 +81,10 @@ impl<D: SqlDatabase> Lanes<D> {
         self.server.get().is_some_and(|server| server.has_snapshots)
     }
 
+    pub(crate) fn checks_clients(&self) -> bool {
+        self.server.get().is_some_and(|server| server.checks_clients)
+    }
+
     pub(crate) fn file(&self) -> Option<&SqliteFile> {
         self.server.get()?.file.as_ref()
     }

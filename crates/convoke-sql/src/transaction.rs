@@ -267,7 +267,8 @@ impl<D: SqlDatabase> Transactions<D> {
             if let Some((key, fence)) = cx.claim_key().zip(cx.fence()).filter(|_| lanes.has_snapshots()) {
                 self.claims.extend_lease(key, fence, open_max).await?;
             }
-            let problem = match connection.begin(D::begin_for_handler(open_max)).await {
+            let begin = D::begin_for_handler(open_max, lanes.checks_clients());
+            let problem = match connection.begin(begin).await {
                 Ok(()) => {
                     (connection.handler_turns, connection.is_for_handler) = (turns, true);
                     connection.schema = lanes.server.get().and_then(|server| server.schema.clone());

@@ -6,7 +6,7 @@ use sqlx::{Any, Execute, FromRow, Pool, any::AnyRow};
 use tokio::time::timeout;
 
 use self::AnyStores as AnyKind;
-use super::{Migration, migration, pool, rows};
+use super::{Migration, borrowed::BorrowedConnection, migration, pool, rows};
 use crate::{
     base::{config::Config, error::Error},
     database::{ConnectOptions, SqlDatabase, no_response},
@@ -68,7 +68,10 @@ impl Database {
         Ok(Self(match &*scheme {
             #[cfg(feature = "postgres")]
             "postgres" | "postgresql" => {
-                AnyKind::Postgres(stores(pool::postgres(&url, pool_size)?, config).await?)
+                let (pool, client_check) = pool::postgres(&url, pool_size)?;
+                let stores = stores(pool, config).await?;
+                client_check.enable(&stores).await;
+                AnyKind::Postgres(stores)
             }
             #[cfg(feature = "sqlite")]
             "sqlite" => AnyKind::Sqlite(stores(pool::sqlite(&url, pool_size).await?, config).await?),
@@ -119,7 +122,11 @@ impl Database {
     /// # Errors
     /// Returns the database's error.
     pub async fn execute<'q>(&self, query: impl Execute<'q, Any>) -> Result<u64, sqlx::Error> {
-        on_either!(&self.0, stores => rows::execute(&mut *stores.inner.pool.acquire().await?, query).await)
+        on_either!(&self.0, stores => {
+            let mut borrowed = BorrowedConnection::acquire(&stores.inner.pool).await?;
+            let changed = rows::execute(&mut *borrowed.connection, query).await;
+            borrowed.finish(changed)
+        })
     }
 
     /// Runs a query, and returns its rows as tuples or as another [`FromRow`] type.
@@ -160,7 +167,11 @@ impl Database {
         query: impl Execute<'q, Any>,
         rows_max: usize,
     ) -> Result<Vec<R>, sqlx::Error> {
-        on_either!(&self.0, stores => rows::fetch(&mut *stores.inner.pool.acquire().await?, query, rows_max).await)
+        on_either!(&self.0, stores => {
+            let mut borrowed = BorrowedConnection::acquire(&stores.inner.pool).await?;
+            let rows = rows::fetch(&mut *borrowed.connection, query, rows_max).await;
+            borrowed.finish(rows)
+        })
     }
 }
 

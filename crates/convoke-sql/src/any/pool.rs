@@ -3,6 +3,8 @@ use std::time::Duration;
 
 use sqlx::{Pool, pool::PoolOptions};
 
+#[cfg(feature = "postgres")]
+use super::client_check::ClientCheck;
 use crate::{base::error::Error, database::SqlDatabase};
 
 /// The longest time that a query waits for a connection. It is shorter than a caller's attempt, so that the caller learns why.
@@ -13,7 +15,7 @@ fn of_size<D: SqlDatabase>(size: u32) -> PoolOptions<D> {
 }
 
 #[cfg(feature = "postgres")]
-pub(super) fn postgres(url: &str, size: u32) -> Result<Pool<sqlx::Postgres>, Error> {
+pub(super) fn postgres(url: &str, size: u32) -> Result<(Pool<sqlx::Postgres>, ClientCheck), Error> {
     crate::base::url::check_single_host(url)?;
     let options = url.parse().map_err(|_| {
         Error::refused(
@@ -21,7 +23,10 @@ pub(super) fn postgres(url: &str, size: u32) -> Result<Pool<sqlx::Postgres>, Err
              special characters in the password",
         )
     })?;
-    Ok(of_size(size).idle_timeout(crate::database::postgres::CLOSE_IDLE_AFTER).connect_lazy_with(options))
+    let client_check = ClientCheck::default();
+    let pool =
+        client_check.add_hooks(of_size(size)).idle_timeout(crate::database::postgres::CLOSE_IDLE_AFTER);
+    Ok((pool.connect_lazy_with(options), client_check))
 }
 
 #[cfg(feature = "sqlite")]
@@ -48,7 +53,9 @@ pub(super) async fn sqlite(url: &str, size: u32) -> Result<Pool<sqlx::Sqlite>, E
     // Only this connection may create the file. A later one would replace a file that was moved away, and empty its log.
     let create = async { options.clone().create_if_missing(true).connect().await?.close().await };
     create.await.map_err(|error| Error::of("failed to open the SQLite database", error))?;
-    Ok(of_size(size).connect_lazy_with(options.create_if_missing(false).journal_mode(SqliteJournalMode::Wal)))
+    let options = options.create_if_missing(false).journal_mode(SqliteJournalMode::Wal);
+    // A file's connection needs no test, and making a statement interruptible takes that test's time instead.
+    Ok(of_size(size).test_before_acquire(false).connect_lazy_with(options))
 }
 
 /// Returns an error if opening the SQLite database at this URL would corrupt it.

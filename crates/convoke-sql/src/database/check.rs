@@ -41,6 +41,8 @@ pub(crate) struct Server {
         expect(dead_code, reason = "only a `Database` reads it")
     )]
     pub(crate) is_pooled: bool,
+    /// True if the server can end a statement whose client has disconnected. Postgres on Windows cannot.
+    pub(crate) checks_clients: bool,
     /// `None` unless the database is a SQLite file.
     pub(crate) file: Option<SqliteFile>,
 }

@@ -25,6 +25,12 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time after which an unused connection is closed, in place of sqlx's ten minutes.
 pub(crate) const CLOSE_IDLE_AFTER: Duration = Duration::from_secs(30);
 
+/// The setting with which the server ends a statement within a second after its connection is closed.
+///
+/// Unlike `pg_cancel_backend`, closing cannot hit another client's statement. A pooler passes it on, because it cannot lend a
+/// session whose client has left in the middle of a statement.
+pub(crate) const CLIENT_CHECK: &str = "client_connection_check_interval = 1000";
+
 /// Returns `true` if the connection responds and leads to a primary.
 async fn can_write(connection: &mut PgConnection) -> bool {
     let read_only = timeout(CHECK_TIMEOUT, raw_sql("SHOW transaction_read_only").fetch_one(connection)).await;
@@ -39,6 +45,11 @@ fn timeouts(idle_max: Duration) -> String {
 fn idle_timeout(idle_max: Duration) -> String {
     let millis = idle_max.as_millis().min(i32::MAX.unsigned_abs().into());
     format!("SET LOCAL idle_in_transaction_session_timeout = {millis}")
+}
+
+fn handler_settings(idle_max: Duration, checks_client: bool) -> String {
+    let idle_timeout = idle_timeout(idle_max);
+    if checks_client { format!("{idle_timeout}; SET LOCAL {CLIENT_CHECK}") } else { idle_timeout }
 }
 
 impl ConnectionShares {
@@ -96,7 +107,7 @@ impl SqlDatabase for Postgres {
     }
 
     /// The stores' pools copy the application's options and connection hooks.
-    fn pool_options(pool: &Pool<Self>) -> PgPoolOptions {
+    fn pool_options(pool: &Pool<Self>, _: &Interrupt) -> PgPoolOptions {
         let mut options = pool.options().clone().min_connections(0).test_before_acquire(false);
         if options.get_idle_timeout() == PgPoolOptions::new().get_idle_timeout() {
             options = options.idle_timeout(CLOSE_IDLE_AFTER);
@@ -134,22 +145,24 @@ impl SqlDatabase for Postgres {
 
     /// Asking for `READ WRITE` in a savepoint fails in a read-only transaction. Unlike a query, it takes no snapshot, so the
     /// handler can still choose its isolation level.
-    fn begin_for_handler(idle_max: Duration) -> SqlStr {
+    fn begin_for_handler(idle_max: Duration, checks_client: bool) -> SqlStr {
         let writable = "SAVEPOINT writable; SET TRANSACTION READ WRITE; RELEASE writable";
-        AssertSqlSafe(format!("BEGIN; {writable}; {}", idle_timeout(idle_max))).into_sql_str()
+        let settings = handler_settings(idle_max, checks_client);
+        AssertSqlSafe(format!("BEGIN; {writable}; {settings}")).into_sql_str()
     }
 
     /// A commit runs the cursor's query, which fails. Only the store closes the cursor first, so a handler cannot commit.
-    fn begin_batch(idle_max: Duration) -> SqlStr {
+    fn begin_batch(idle_max: Duration, checks_client: bool) -> SqlStr {
         let guard = "DECLARE projection_batch NO SCROLL CURSOR WITH HOLD FOR
             SELECT current_setting('the handler of a projection must not commit')";
-        AssertSqlSafe(format!("BEGIN ISOLATION LEVEL read committed; {}; {guard}", idle_timeout(idle_max)))
-            .into_sql_str()
+        let settings = handler_settings(idle_max, checks_client);
+        AssertSqlSafe(format!("BEGIN ISOLATION LEVEL read committed; {settings}; {guard}")).into_sql_str()
     }
 
     /// The query takes a snapshot. The chained transaction has none yet, so the handler can still choose its isolation level.
-    fn identify_session(idle_max: Duration) -> Option<SqlStr> {
-        let identify = format!("SELECT pg_backend_pid()::bigint; END AND CHAIN; {}", idle_timeout(idle_max));
+    fn identify_session(idle_max: Duration, checks_client: bool) -> Option<SqlStr> {
+        let settings = handler_settings(idle_max, checks_client);
+        let identify = format!("SELECT pg_backend_pid()::bigint; END AND CHAIN; {settings}");
         Some(AssertSqlSafe(identify).into_sql_str())
     }
 

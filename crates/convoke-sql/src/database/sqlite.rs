@@ -13,6 +13,10 @@ use crate::database::{
 
 /// The absolute path of the database, which is empty if it is in memory.
 const FILE: &str = "SELECT file FROM pragma_database_list WHERE name = 'main'";
+/// The steps of a statement between two looks at its [`Interrupt`]. A commit or a rollback has far fewer.
+const INTERRUPT_STEPS: i32 = 10_000;
+/// The size to which the write-ahead log shrinks when it is reused. It grows beyond 4 MiB only behind a reader or in a large commit.
+const LOG_BYTES_KEPT: u64 = 64 << 20;
 
 impl SqlDatabase for Sqlite {
     const DIALECT: Dialect = Dialect {
@@ -45,12 +49,33 @@ impl SqlDatabase for Sqlite {
         None
     }
 
-    fn pool_options(_: &Pool<Self>) -> SqlitePoolOptions {
-        SqlitePoolOptions::new()
+    fn pool_options(_: &Pool<Self>, interrupt: &Interrupt) -> SqlitePoolOptions {
+        let interrupt = interrupt.clone();
+        SqlitePoolOptions::new().after_connect(move |connection, _| {
+            let interrupt = interrupt.clone();
+            Box::pin(async move {
+                let mut handle = connection.lock_handle().await?;
+                handle.set_progress_handler(INTERRUPT_STEPS, interrupt.may_continue());
+                // An interrupted write ends the transaction, so a statement that is queued behind it would commit by itself.
+                handle.set_commit_hook(interrupt.may_continue());
+                Ok(())
+            })
+        })
+    }
+
+    fn make_interruptible(
+        connection: &mut Self::Connection,
+    ) -> Option<BoxFuture<'_, Result<Interrupt, sqlx::Error>>> {
+        Some(Box::pin(async {
+            let interrupt = Interrupt::default();
+            connection.lock_handle().await?.set_progress_handler(INTERRUPT_STEPS, interrupt.may_continue());
+            Ok(interrupt)
+        }))
     }
 
     fn connect_options(options: &SqliteConnectOptions) -> SqliteConnectOptions {
-        options.clone().journal_mode(SqliteJournalMode::Wal)
+        let options = options.clone().journal_mode(SqliteJournalMode::Wal);
+        options.pragma("journal_size_limit", LOG_BYTES_KEPT.to_string())
     }
 
     fn examine<'a>(pool: &'a Pool<Self>, _: &'a Config) -> BoxFuture<'a, Result<Examined, sqlx::Error>> {
@@ -58,8 +83,9 @@ impl SqlDatabase for Sqlite {
             let mut connection = pool.acquire().await?;
             let version: String = query_scalar("SELECT sqlite_version()").fetch_one(&mut *connection).await?;
             let version = Finding::fine(Self::LABEL, format!("version {version}"));
-            let findings = vec![version, examine_tables::<Self>(&mut connection).await?];
+            let mut findings = vec![version, examine_tables::<Self>(&mut connection).await?];
             let path: String = query_scalar(FILE).fetch_one(&mut *connection).await?;
+            findings.extend(judge_log(&path));
             let file = (!path.is_empty()).then(|| SqliteFile::new(path));
             Ok(Examined { findings, server: Server { file, ..Server::default() } })
         })
@@ -74,12 +100,12 @@ impl SqlDatabase for Sqlite {
     }
 
     /// SQLite rolls back by itself after some errors. The commit notices that the savepoint is gone.
-    fn begin_for_handler(_: Duration) -> SqlStr {
+    fn begin_for_handler(_: Duration, _: bool) -> SqlStr {
         "PRAGMA synchronous = FULL; BEGIN IMMEDIATE; SAVEPOINT a_handler_must_not_end_its_transaction"
             .into_sql_str()
     }
 
-    fn begin_batch(_: Duration) -> SqlStr {
+    fn begin_batch(_: Duration, _: bool) -> SqlStr {
         "PRAGMA synchronous = FULL; BEGIN IMMEDIATE; SAVEPOINT projection_batch".into_sql_str()
     }
 
@@ -88,4 +114,12 @@ impl SqlDatabase for Sqlite {
     }
 
     fetching!();
+}
+
+fn judge_log(file: &str) -> Option<Finding> {
+    let bytes = std::fs::metadata(format!("{file}-wal")).ok()?.len();
+    (bytes > LOG_BYTES_KEPT).then(|| {
+        Finding::warning(Sqlite::LABEL, format!("the write-ahead log has grown to {} MiB", bytes >> 20))
+            .remedy("end any long read transaction, such as that of a backup. The next writes then shrink the log")
+    })
 }

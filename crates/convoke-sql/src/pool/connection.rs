@@ -27,7 +27,7 @@ use crate::{
 pub(crate) struct LaneConnection<D: SqlDatabase> {
     /// `None` only during the drop.
     connection: Option<PoolConnection<D>>,
-    lane: Lane<D>,
+    pub(super) lane: Lane<D>,
     turn: LaneTurn,
     in_transaction: bool,
     /// The reason why the connection must not be used again.
@@ -160,6 +160,7 @@ impl<D: SqlDatabase> Drop for LaneConnection<D> {
             return;
         }
         if self.in_transaction {
+            self.lane.interrupt().set(true); // until the release
             D::TransactionManager::start_rollback(&mut connection);
         }
         tokio::spawn(self.lane.clone().release(connection, mem::take(&mut self.turn), self.broken.take()));

@@ -1,7 +1,8 @@
 //! A connection pool for one kind of work, which stays stable when the database is slow.
 //!
 //! - Callers queue in the lane, so the pool never has more callers than connections.
-//! - A caller that gives up cancels neither a connect nor a statement. The connection keeps its turn until it is idle again.
+//! - A caller that gives up cancels no connect, and the connection keeps its turn until it is idle again. On SQLite, the statement
+//!   is interrupted. On Postgres, it gets some time before its connection is closed, which ends a handler's statement.
 //! - A connection that is closed keeps its turn for a jittered backoff, which limits the rate of new connections.
 use std::{
     sync::{Arc, OnceLock},
@@ -23,7 +24,10 @@ use crate::{
         error::{NO_RESPONSE, unavailable},
         statement::Statement,
     },
-    database::{ConnectOptions, Durability, SqlDatabase, SqlValue, StoredRow, check::Server, within},
+    database::{
+        ConnectOptions, Durability, SqlDatabase, SqlValue, StoredRow, check::Server, interrupt::Interrupt,
+        within,
+    },
 };
 
 /// The longest time that opening or checking a connection may take.
@@ -87,6 +91,8 @@ struct LaneInner<D: SqlDatabase> {
     turns: Turns,
     trouble: Mutex<Trouble>,
     shared_writes: SharedWrites,
+    /// Only the lane of SQLite's writer watches it, which has one connection.
+    interrupt: Interrupt,
 }
 
 /// The application's pool, and the connect options that it had last.
@@ -101,18 +107,19 @@ struct Trouble {
 impl<D: SqlDatabase> Lane<D> {
     /// Creates a lane on the application's pool.
     pub(crate) fn on(pool: &Pool<D>, server: &Arc<OnceLock<Server>>) -> Self {
-        Self::new(pool.clone(), None, pool.options().get_max_connections(), None, server)
+        let size = pool.options().get_max_connections();
+        Self::new(pool.clone(), None, size, None, server, Interrupt::default())
     }
 
     /// Creates a lane with its own connections to the database of `source`.
     pub(crate) fn beside(source: &Pool<D>, connections: u32, server: &Arc<OnceLock<Server>>) -> Self {
-        let options = source.connect_options();
-        let pool = D::pool_options(source)
+        let (options, interrupt) = (source.connect_options(), Interrupt::default());
+        let pool = D::pool_options(source, &interrupt)
             .max_connections(connections)
             .acquire_timeout(CONNECT_TIMEOUT)
             .acquire_slow_threshold(CONNECT_TIMEOUT)
             .connect_lazy_with(D::connect_options(&options));
-        Self::new(pool, None, connections, Some((source.clone(), Mutex::new(options))), server)
+        Self::new(pool, None, connections, Some((source.clone(), Mutex::new(options))), server, interrupt)
     }
 
     /// Divides a lane into lanes of these sizes, which have its pool in common.
@@ -122,7 +129,7 @@ impl<D: SqlDatabase> Lane<D> {
         sizes.map(|size| {
             let source =
                 source.as_ref().map(|(pool, known)| (pool.clone(), Mutex::new(Arc::clone(&known.lock()))));
-            Self::new(pool.clone(), Some(Arc::clone(&common)), size, source, server)
+            Self::new(pool.clone(), Some(Arc::clone(&common)), size, source, server, Interrupt::default())
         })
     }
 
@@ -132,15 +139,22 @@ impl<D: SqlDatabase> Lane<D> {
         size: u32,
         source: Option<OptionsSource<D>>,
         server: &Arc<OnceLock<Server>>,
+        interrupt: Interrupt,
     ) -> Self {
         let turns = Turns::new(size);
         let trouble = Mutex::new(Trouble { backoff: RECONNECT_BACKOFF, latest: None });
         let (server, shared_writes) = (Arc::clone(server), SharedWrites::default());
-        Self(Arc::new(LaneInner { pool, common, size, source, server, turns, trouble, shared_writes }))
+        let inner =
+            LaneInner { pool, common, size, source, server, turns, trouble, shared_writes, interrupt };
+        Self(Arc::new(inner))
     }
 
     pub(crate) fn shared_writes(&self) -> &SharedWrites {
         &self.0.shared_writes
+    }
+
+    pub(crate) fn interrupt(&self) -> &Interrupt {
+        &self.0.interrupt
     }
 
     pub(crate) fn size(&self) -> u32 {
@@ -247,15 +261,18 @@ impl<D: SqlDatabase> Lane<D> {
         let problem = match broken {
             Some(problem) => {
                 drop(connection.detach());
-                problem.into()
+                Some(problem.into())
             }
             // On drop, the pool would wait for a silent connection for as long as the kernel keeps it open.
             None => match timeout(D::ANSWER_TIMEOUT * 3 / 2, connection.return_to_pool()).await {
-                Ok(()) => return,
-                Err(_) => NO_RESPONSE.to_owned(),
+                Ok(()) => None,
+                Err(_) => Some(NO_RESPONSE.to_owned()),
             },
         };
-        self.back_off(problem, turn).await;
+        self.0.interrupt.set(false); // before the turn passes on
+        if let Some(problem) = problem {
+            self.back_off(problem, turn).await;
+        }
     }
 
     /// Closes the idle connections, which lead to the same server as one that broke.

@@ -283,7 +283,10 @@ impl Group {
     async fn commit_finished<D: SqlDatabase>(mut self: Box<Self>, mut connection: LaneConnection<D>) {
         let committed = async {
             if self.has_running {
+                // The handler may have left a statement running. If that is a write, the whole transaction is lost.
+                connection.lane.interrupt().set(true);
                 execute(&mut connection, UNDO).await?;
+                connection.lane.interrupt().set(false);
             }
             within::<D, _>(connection.commit()).await
         };

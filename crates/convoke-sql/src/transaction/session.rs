@@ -51,7 +51,8 @@ impl<D: SqlDatabase> Transactions<D> {
         idle_max: Duration,
     ) -> Result<Option<i64>, sqlx::Error> {
         let is_watched = self.watched_handlers.watches_next(cx.handler());
-        let Some(identify) = is_watched.then(|| D::identify_session(idle_max)).flatten() else {
+        let identify = is_watched.then(|| D::identify_session(idle_max, self.lanes.checks_clients()));
+        let Some(identify) = identify.flatten() else {
             return Ok(None);
         };
         let rows = within::<D, _>(D::execute(transaction, identify)).await;

@@ -4,8 +4,11 @@
 
 mod deployments;
 mod gaps;
+mod growth;
+mod large_rows;
 mod late_commits;
 mod ledger;
+mod long_statements;
 mod lost_consumer;
 mod message_ids;
 mod migrations;

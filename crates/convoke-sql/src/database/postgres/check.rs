@@ -2,11 +2,13 @@
 use std::time::Duration;
 
 use convoke_core::{Profile, health::Finding};
-use sqlx::{ConnectOptions as _, Connection as _, PgPool, Postgres, Row as _, postgres::PgRow, raw_sql};
+use sqlx::{
+    ConnectOptions as _, Connection as _, FromRow as _, PgPool, Postgres, Row as _, postgres::PgRow, raw_sql,
+};
 use tokio::time::timeout;
 
 use super::{
-    ConnectionShares,
+    CLIENT_CHECK, ConnectionShares,
     pooler::{self, Pooling},
 };
 use crate::{
@@ -17,6 +19,7 @@ use crate::{
     database::{
         SqlDatabase,
         check::{Examined, Server, examine_tables},
+        interrupt::Interrupt,
     },
 };
 
@@ -27,6 +30,10 @@ const VERSION_MIN: i64 = 14;
 const REACHED_WITHIN: Duration = Duration::from_secs(4);
 /// The SQLSTATE for too many connections.
 const TOO_MANY: &str = "53300";
+/// The number of later transactions at which a snapshot counts as old. Each command takes a few.
+const SNAPSHOT_AGE_MAX: i64 = 100_000;
+/// Fails on a server whose system cannot check its clients.
+const TRY_CLIENT_CHECK: &str = "SELECT set_config('client_connection_check_interval', '1000', true)";
 
 const SETTINGS: &str = "SELECT current_setting('server_version') AS version,
     current_setting('server_version_num')::bigint / 10000 AS major,
@@ -35,6 +42,9 @@ const SETTINGS: &str = "SELECT current_setting('server_version') AS version,
     current_setting('synchronous_commit') AS synchronous_commit,
     current_setting('synchronous_standby_names') AS standbys,
     current_setting('default_transaction_isolation') AS isolation,
+    EXISTS (SELECT FROM pg_settings WHERE name = 'client_connection_check_interval' AND reset_val <> '0') AS checks_all_clients,
+    (SELECT string_agg(name, ', ') FROM unnest('{convoke_claims,convoke_checkpoints,convoke_calls,convoke_outbox}'::text[]) AS name
+        WHERE NOT has_table_privilege(to_regclass(name), 'DELETE')) AS undeletable,
     (SELECT relnamespace::regnamespace::text FROM pg_class WHERE oid = to_regclass('convoke_claims')) AS schema";
 
 /// The lowest limit on this user's connections, its name, and the connections that count against it.
@@ -50,16 +60,29 @@ const LIMIT: &str = "WITH me AS (SELECT rolsuper, rolconnlimit FROM pg_roles WHE
         FROM me, pg_database d WHERE datname = current_database() AND datconnlimit >= 0 AND NOT rolsuper
     ORDER BY 1 LIMIT 1";
 
+/// The age of the oldest snapshot that keeps this database's dead rows, and what holds it. Vacuum's own keeps none.
+const OLDEST_SNAPSHOT: &str = "SELECT greatest(age(backend_xmin), age(backend_xid))::bigint, 'the session with pid ' || pid, xact_start
+        FROM pg_stat_activity WHERE coalesce(datname = current_database(), true)
+            AND pid NOT IN (SELECT pid FROM pg_stat_progress_vacuum)
+    UNION ALL SELECT age(xmin), 'the replication slot ' || slot_name, NULL FROM pg_replication_slots
+    UNION ALL SELECT age(transaction), 'the prepared transaction ' || gid, prepared FROM pg_prepared_xacts WHERE database = current_database()
+    ORDER BY 1 DESC NULLS LAST, 3 LIMIT 1";
+
 /// Only the test of the pooler prepares a statement.
 pub(super) async fn examine(pool: &PgPool, config: &Config) -> Result<Examined, sqlx::Error> {
     let pooling = pooling(pool).await?;
     // The application's hooks may set `search_path` and other settings, so this connection has to pass them.
-    let hooked =
-        Postgres::pool_options(pool).connect_lazy_with(Postgres::connect_options(&pool.connect_options()));
+    let hooked = Postgres::pool_options(pool, &Interrupt::default())
+        .connect_lazy_with(Postgres::connect_options(&pool.connect_options()));
     let mut connection = hooked.acquire().await?.detach();
     let settings = raw_sql(SETTINGS).fetch_one(&mut connection).await?;
     let isolation: String = settings.try_get("isolation")?;
+    let checks_clients = match raw_sql(TRY_CLIENT_CHECK).execute(&mut connection).await {
+        Err(sqlx::Error::Database(_)) => false,
+        tried => tried.map(|_| true)?,
+    };
     let server = Server {
+        checks_clients,
         schema: settings.try_get::<Option<String>, _>("schema")?.map(Into::into),
         has_snapshots: !isolation.starts_with("read "),
         is_pooled: pooling != Pooling::None,
@@ -68,6 +91,16 @@ pub(super) async fn examine(pool: &PgPool, config: &Config) -> Result<Examined, 
     let mut findings = vec![judge_version(&settings)?];
     findings.extend(judge_durability(&settings, config.profile)?);
     findings.extend(server.has_snapshots.then(|| judge_isolation(&isolation)));
+    let snapshot = raw_sql(OLDEST_SNAPSHOT).fetch_one(&mut connection).await.ok(); // the user may not see the views
+    findings.extend(judge_cleanup(&settings, snapshot)?);
+    // No setting of a session reaches a statement outside a transaction there.
+    let checks_all: bool = settings.try_get("checks_all_clients")?;
+    if pooling == Pooling::Transactions && checks_clients && !checks_all {
+        let found = "behind a pooler in transaction mode, a handler's timeout does not end a statement outside its `Tx`";
+        let remedy =
+            format!("run `ALTER ROLE CURRENT_USER SET {CLIENT_CHECK}`, and have the pooler reconnect");
+        findings.push(Finding::warning(ABOUT, found).remedy(remedy));
+    }
     findings.push(match pooling {
         Pooling::None => judge_limit(&raw_sql(LIMIT).fetch_one(&mut connection).await?, pool, config)?,
         Pooling::Transactions => Finding::fine(ABOUT, "a pooler in transaction mode supports prepared statements"),
@@ -143,6 +176,20 @@ fn judge_durability(settings: &PgRow, profile: Profile) -> Result<Vec<Finding>, 
         ));
     }
     Ok(findings)
+}
+
+/// Finds what keeps expired rows from being deleted, or their space from being reused.
+fn judge_cleanup(settings: &PgRow, snapshot: Option<PgRow>) -> Result<Vec<Finding>, sqlx::Error> {
+    let undeletable = settings.try_get::<Option<&str>, _>("undeletable")?.map(|tables| {
+        Finding::warning(ABOUT, format!("this user may not delete from {tables}, so old rows pile up"))
+            .remedy("grant DELETE on Convoke's tables to the nodes' user")
+    });
+    let oldest = snapshot.and_then(|row| <(i64, String)>::from_row(&row).ok());
+    let old = oldest.filter(|(age, _)| *age > SNAPSHOT_AGE_MAX).map(|(age, holder)| {
+        Finding::warning(ABOUT, format!("{holder} holds a snapshot that is {age} transactions old"))
+            .remedy("end it. Until then, vacuum cannot remove dead rows, and commands get slower")
+    });
+    Ok(undeletable.into_iter().chain(old).collect())
 }
 
 fn judge_isolation(isolation: &str) -> Finding {

@@ -74,7 +74,8 @@ impl<D: SqlDatabase> SqlBatch<D> {
         stores.require_projection_tables().await?;
         let mut connection = acquire(stores).await.map_err(store_error)?;
         let began = Instant::now();
-        connection.begin(D::begin_batch(idle_max)).await.map_err(store_error)?;
+        let begin = D::begin_batch(idle_max, stores.inner.lanes.checks_clients());
+        connection.begin(begin).await.map_err(store_error)?;
         let tag = lock(&mut connection, key, version).await?;
         let transaction = HandlerTransaction::lending(&stores.inner.transactions, connection);
         Ok(Self { stores: stores.clone(), transaction, key: key.clone(), version, tag, began, session: None })
