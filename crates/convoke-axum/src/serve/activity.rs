@@ -245,11 +245,13 @@ impl OpenRequest {
         OpenBody(Arc::clone(&self.0))
     }
 
-    /// The handler has answered; its response may go on for long.
-    pub(super) fn answered(&self) {
+    /// The handler has answered; its response may go on for long. Returns `true` if the request's body was dropped before
+    /// its end, or still may be.
+    pub(super) fn answered(&self) -> bool {
         let mut state = self.0.state.lock();
         state.handling = false;
         state.tell_if_closing();
+        state.unread || state.open > 1
     }
 }
 

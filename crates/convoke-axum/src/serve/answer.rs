@@ -56,7 +56,7 @@ impl RequestAnswerer {
         open: OpenRequest,
     ) -> http::Response<ResponseBody> {
         let (parts, incoming) = request.into_parts();
-        let response = if health_only && ![LIVE_PATH, READY_PATH].contains(&parts.uri.path()) {
+        let mut response = if health_only && ![LIVE_PATH, READY_PATH].contains(&parts.uri.path()) {
             if !incoming.is_end_stream() {
                 open.body().left_unread();
             }
@@ -73,7 +73,10 @@ impl RequestAnswerer {
             // Whatever the handler made of the error: the truth about the body goes first.
             OnceLock::get(&cut).map_or(response, |cut| refuse(*cut, &limits))
         };
-        open.answered();
+        // hyper closes the connection after an unread body, but does not announce that.
+        if open.answered() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
         response.map(|body| ResponseBody::new(body, open))
     }
 

@@ -1,7 +1,7 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use axum::BoxError;
 use bytes::Bytes;
@@ -191,7 +191,12 @@ impl Body for RequestBody {
 
 impl Drop for RequestBody {
     fn drop(&mut self) {
-        if !self.ended {
+        if self.ended {
+            return;
+        }
+        // A small body arrives with its head. Discarding it keeps the connection open.
+        let next = Pin::new(&mut self.incoming).poll_frame(&mut Context::from_waker(Waker::noop()));
+        if !matches!(next, Poll::Ready(None)) && !self.incoming.is_end_stream() {
             self.open.left_unread();
         }
     }

@@ -131,3 +131,39 @@ async fn a_client_that_asks_first_is_told_to_go_on_only_with_a_body_that_fits() 
     client.send(format!("{head}content-length: 11\r\n\r\n")).await;
     client.answer().await.expect_problem(413);
 }
+
+#[tokio::test]
+async fn a_response_before_the_end_of_the_request_body_announces_that_the_connection_closes() {
+    let server = Server::start(ServeConfig::default()).await;
+    for rest in [
+        "content-length: 25600\r\n\r\n",
+        "content-length: 25600\r\n\r\nthe first part",
+        "content-length: 5\r\nexpect: 100-continue\r\n\r\n",
+        "transfer-encoding: chunked\r\n\r\n5\r\nhello\r\n",
+    ] {
+        for (path, status) in [("/ignore", 200), ("/unknown", 404)] {
+            let mut client = Client::connect(server.address).await;
+            client.send(format!("POST {path} HTTP/1.1\r\nhost: a\r\n{rest}")).await;
+            let answer = client.answer().await;
+            assert_eq!(answer.status, status);
+            assert!(answer.head.contains("connection: close"), "{rest:?}: {}", answer.head);
+            client.closed().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_body_that_was_read_or_arrived_with_its_head_keeps_the_connection() {
+    let server = Server::start(ServeConfig::default()).await;
+    let mut client = Client::connect(server.address).await;
+    for (path, rest, reply) in [
+        ("/ignore", "content-length: 2\r\n\r\n{}", "did not look"),
+        ("/echo", "content-length: 2\r\n\r\n{}", "{}"),
+        ("/echo", "transfer-encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n", "{}"),
+    ] {
+        client.send(format!("POST {path} HTTP/1.1\r\nhost: a\r\n{rest}")).await;
+        let answer = client.answer().await;
+        answer.expect_ok(reply);
+        assert!(!answer.head.contains("connection: close"), "{path} {rest:?}: {}", answer.head);
+    }
+}
