@@ -76,8 +76,8 @@ impl Config {
     /// Call it once per process, before the first node starts. A node that starts earlier has no metrics.
     ///
     /// # Errors
-    /// Returns an error if the log filter is malformed, if an OpenTelemetry variable has an invalid or unsupported
-    /// value or asks for an export without the `otlp` feature, or if the process already has a logger.
+    /// Returns an error if the log filter is malformed, if an OpenTelemetry variable has an unusable endpoint, header,
+    /// certificate or attribute or asks for an export without the `otlp` feature, or if the process already has a logger.
     pub fn start(self) -> Result<Telemetry, Error> {
         let mut variables = OtelVariables::from_env();
         let resource = self.resource(&mut variables)?;
@@ -92,6 +92,7 @@ impl Config {
         if self.logs {
             logs::start(&self, &export)?;
         }
+        variables.warn_of_ignored();
         export.install(variables);
         opentelemetry::global::set_meter_provider(meters.clone());
         convoke_core::backend::telemetry::enable_metrics();

@@ -21,7 +21,7 @@
 //! `OTEL_EXPORTER_OTLP_ENDPOINT` is set. Prometheus metrics are always available at `/metrics`.
 //!
 //! Other `OTEL_` variables, such as `OTEL_SERVICE_NAME` and `OTEL_TRACES_SAMPLER`, have their standard meaning. An
-//! unsupported value, such as the protocol `grpc`, is an error. An unsupported variable is logged as a warning.
+//! unsupported variable or value, such as the protocol `grpc`, is ignored with a warning.
 //!
 //! The exporter is the default feature `otlp`. Without it, a variable that asks for an export is an error.
 mod config;

@@ -5,7 +5,7 @@ use std::{collections::HashMap, time::Duration};
 
 use axum::http::{HeaderName, HeaderValue, Uri};
 use opentelemetry::trace::TracerProvider as _;
-use opentelemetry_otlp::{MetricExporter, SpanExporter, WithExportConfig, WithHttpConfig};
+use opentelemetry_otlp::{MetricExporter, Protocol, SpanExporter, WithExportConfig, WithHttpConfig};
 use opentelemetry_sdk::{
     Resource, error::OTelSdkResult, metrics::MeterProviderBuilder, trace::SdkTracerProvider,
 };
@@ -17,7 +17,7 @@ use tracing_subscriber::{
     registry::LookupSpan,
 };
 
-use crate::variables::{OtelVariables, Variable};
+use crate::variables::{OtelVariables, Variable, option_names};
 use crate::{Error, sampler};
 use https::HttpsClient;
 
@@ -101,7 +101,7 @@ fn warn_of_unused(mut variables: OtelVariables) {
 
 /// Returns `None` if traces are not exported.
 fn traces(variables: &mut OtelVariables, resource: &Resource) -> Result<Option<SdkTracerProvider>, Error> {
-    if variables.traces_export()?.is_none() {
+    if variables.traces_export().is_none() {
         return Ok(None);
     }
     variables.check_numbers(&[
@@ -111,21 +111,20 @@ fn traces(variables: &mut OtelVariables, resource: &Resource) -> Result<Option<S
         "OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT",
         "OTEL_SPAN_EVENT_COUNT_LIMIT",
         "OTEL_SPAN_LINK_COUNT_LIMIT",
-    ])?;
+    ]);
     let exporter = configured(SpanExporter::builder().with_http(), variables, "TRACES")?.build()?;
-    let provider = sampler::install(SdkTracerProvider::builder(), variables)?;
+    let provider = sampler::install(SdkTracerProvider::builder(), variables);
     Ok(Some(provider.with_resource(resource.clone()).with_batch_exporter(exporter).build()))
 }
 
 /// Returns `None` if metrics are not exported by OTLP.
 fn metrics(variables: &mut OtelVariables) -> Result<Option<MetricExporter>, Error> {
-    if variables.metrics_export()?.is_none() {
+    if variables.metrics_export().is_none() {
         return Ok(None);
     }
-    variables.check_numbers(&["OTEL_METRIC_EXPORT_INTERVAL"])?;
-    if let Some(temporality) = variables.get("OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE") {
-        temporality.one_of(&["cumulative", "delta", "lowmemory"])?;
-    }
+    variables.check_numbers(&["OTEL_METRIC_EXPORT_INTERVAL"]);
+    variables
+        .choice("OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE", &["cumulative", "delta", "lowmemory"]);
     Ok(Some(configured(MetricExporter::builder().with_http(), variables, "METRICS")?.build()?))
 }
 
@@ -135,21 +134,22 @@ where
     B: WithExportConfig + WithHttpConfig,
 {
     let has_own_endpoint = variables.get(&format!("OTEL_EXPORTER_OTLP_{signal}_ENDPOINT")).is_some();
+    for name in option_names(signal, "PROTOCOL") {
+        let expected = "`http/protobuf` and the collector's HTTP port, usually 4318";
+        variables.parsed(&name, expected, |value| value.eq_ignore_ascii_case("http/protobuf").then_some(()));
+    }
+    for name in option_names(signal, "COMPRESSION") {
+        variables.choice(&name, &["gzip", "none"]);
+    }
+    // The specification reads 0 as no limit, but a collector that never responds would then stop all exports.
+    let millis = |value: &str| value.parse::<u32>().ok().filter(|millis| *millis > 0);
+    let [own, general] =
+        option_names(signal, "TIMEOUT").map(|name| variables.parsed(&name, "milliseconds above 0", millis));
+    let timeout = own.or(general).map_or(TIMEOUT, |millis| Duration::from_millis(millis.into()));
     let mut option = |name| variables.exporter_option(signal, name);
     option("INSECURE"); // The specification applies it only to gRPC.
-    if let Some(protocol) = option("PROTOCOL") {
-        protocol.one_of(&["http/protobuf"])?;
-    }
-    if let Some(compression) = option("COMPRESSION") {
-        compression.one_of(&["gzip", "none"])?;
-    }
-    let timeout = match option("TIMEOUT") {
-        Some(timeout) if timeout.number()? == 0 => {
-            return Err(timeout.invalid("an export needs a time limit above 0"));
-        }
-        Some(timeout) => Duration::from_millis(timeout.number()?.into()),
-        None => TIMEOUT,
-    };
+    // Otherwise the exporter follows the variable if another crate has enabled that protocol's feature.
+    let builder = builder.with_protocol(Protocol::HttpBinary);
     let headers = option("HEADERS").as_ref().map(headers).transpose()?;
     let builder = builder.with_timeout(timeout).with_headers(headers.unwrap_or_default());
     let Some(endpoint) = option("ENDPOINT") else { return Ok(builder) };

@@ -8,7 +8,7 @@ use opentelemetry_sdk::trace::{
     Sampler, SamplingDecision, SamplingResult, ShouldSample, TracerProviderBuilder,
 };
 
-use crate::{Error, variables::OtelVariables};
+use crate::variables::OtelVariables;
 
 const SAMPLERS: [&str; 6] = [
     "always_on",
@@ -23,15 +23,13 @@ const SAMPLERS: [&str; 6] = [
 pub(crate) fn install(
     provider: TracerProviderBuilder,
     variables: &mut OtelVariables,
-) -> Result<TracerProviderBuilder, Error> {
-    let Some(variable) = variables.get("OTEL_TRACES_SAMPLER") else { return Ok(provider) };
-    variable.one_of(&SAMPLERS)?;
-    let name = variable.value.to_ascii_lowercase();
-    let (parent_based, root) = name.strip_prefix("parentbased_").map_or((false, &*name), |root| (true, root));
+) -> TracerProviderBuilder {
+    let Some(name) = variables.choice("OTEL_TRACES_SAMPLER", &SAMPLERS) else { return provider };
+    let (parent_based, root) = name.strip_prefix("parentbased_").map_or((false, name), |root| (true, root));
     let share = match root {
         "always_on" => 1.0,
         "always_off" => 0.0,
-        _ => ratio(variables)?,
+        _ => ratio(variables),
     };
     let root = Sampler::TraceIdRatioBased(share);
     let others = if parent_based { Sampler::ParentBased(Box::new(root)) } else { root };
@@ -39,13 +37,12 @@ pub(crate) fn install(
     if parent_based || share == 0.0 {
         sampling::sample(share);
     }
-    Ok(provider.with_sampler(Decided { others }))
+    provider.with_sampler(Decided { others })
 }
 
-fn ratio(variables: &mut OtelVariables) -> Result<f64, Error> {
-    let Some(variable) = variables.get("OTEL_TRACES_SAMPLER_ARG") else { return Ok(1.0) };
-    let ratio = variable.value.parse().ok().filter(|ratio| (0.0..=1.0).contains(ratio));
-    ratio.ok_or_else(|| variable.invalid(format!("`{}` is not a number from 0 to 1", variable.value)))
+fn ratio(variables: &mut OtelVariables) -> f64 {
+    let parse = |value: &str| value.parse::<f64>().ok().filter(|ratio| (0.0..=1.0).contains(ratio));
+    variables.parsed("OTEL_TRACES_SAMPLER_ARG", "a number from 0 to 1", parse).unwrap_or(1.0)
 }
 
 /// Samples the traces about which Convoke has decided so.

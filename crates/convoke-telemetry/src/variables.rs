@@ -1,7 +1,7 @@
 //! OpenTelemetry's environment variables.
 //!
 //! The SDK falls back to a default when it cannot use a value, and reports that before a logger exists. So each variable is
-//! checked here first.
+//! checked here first. As the specification requires, an unsupported choice or number is ignored with a warning.
 use std::collections::{BTreeMap, BTreeSet};
 
 use percent_encoding::percent_decode_str;
@@ -13,6 +13,8 @@ use crate::Error;
 pub(crate) struct OtelVariables {
     values: BTreeMap<String, String>,
     used: BTreeSet<String>,
+    /// What is wrong with each variable whose value is ignored.
+    ignored: BTreeMap<String, String>,
 }
 
 /// A variable that is set.
@@ -29,7 +31,7 @@ impl OtelVariables {
             (name.to_string_lossy().into_owned(), value.to_string_lossy().trim().to_owned())
         });
         let values = all.filter(|(name, value)| name.starts_with("OTEL_") && !value.is_empty()).collect();
-        Self { values, used: BTreeSet::new() }
+        Self { values, used: BTreeSet::new(), ignored: BTreeMap::new() }
     }
 
     /// Returns a variable and marks it as used.
@@ -39,44 +41,80 @@ impl OtelVariables {
         Some(Variable { name: name.to_owned(), value })
     }
 
-    /// Returns `OTEL_EXPORTER_OTLP_<signal>_<option>`, or else `OTEL_EXPORTER_OTLP_<option>`.
+    /// Returns a variable's parsed value. If `parse` fails, the variable counts as unset and a warning recommends `expected`.
+    pub(crate) fn parsed<T>(
+        &mut self,
+        name: &str,
+        expected: &str,
+        parse: impl FnOnce(&str) -> Option<T>,
+    ) -> Option<T> {
+        let value = self.get(name)?.value;
+        let parsed = parse(&value);
+        if parsed.is_none() {
+            self.ignore(name, &value, expected);
+        }
+        parsed
+    }
+
+    /// Returns the one of these words that the variable has, in any case.
+    pub(crate) fn choice(&mut self, name: &str, words: &[&'static str]) -> Option<&'static str> {
+        self.parsed(name, &one_of(words), |value| {
+            words.iter().copied().find(|word| value.eq_ignore_ascii_case(word))
+        })
+    }
+
+    fn ignore(&mut self, name: &str, value: &str, expected: &str) {
+        self.ignored.insert(name.to_owned(), format!("`{value}` is not supported; use {expected}"));
+    }
+
+    /// Logs the values that were ignored. Call it once a logger exists.
+    pub(crate) fn warn_of_ignored(&self) {
+        for (variable, problem) in &self.ignored {
+            tracing::warn!(variable, problem, "ignoring the value of an OpenTelemetry variable");
+        }
+    }
+
+    /// Returns an exporter's option for this signal, or else for all signals.
     pub(crate) fn exporter_option(&mut self, signal: &str, option: &str) -> Option<Variable> {
-        let general = self.get(&format!("OTEL_EXPORTER_OTLP_{option}"));
-        self.get(&format!("OTEL_EXPORTER_OTLP_{signal}_{option}")).or(general)
+        let [own, general] = option_names(signal, option).map(|name| self.get(&name));
+        own.or(general)
     }
 
     /// Returns the variable that asks for the export of traces by OTLP, if one does.
-    pub(crate) fn traces_export(&mut self) -> Result<Option<Variable>, Error> {
+    pub(crate) fn traces_export(&mut self) -> Option<Variable> {
         self.export("TRACES", &["otlp", "none"])
     }
 
     /// Returns the variable that asks for the export of metrics by OTLP, if one does.
-    pub(crate) fn metrics_export(&mut self) -> Result<Option<Variable>, Error> {
+    pub(crate) fn metrics_export(&mut self) -> Option<Variable> {
         self.export("METRICS", &["otlp", "prometheus", "none"])
     }
 
-    /// A signal is exported if `otlp` is among its exporters. Without that variable, an endpoint enables the export.
-    fn export(&mut self, signal: &str, supported: &[&str]) -> Result<Option<Variable>, Error> {
-        if let Some(disabled) = self.get("OTEL_SDK_DISABLED") {
-            disabled.one_of(&["true", "false"])?;
-            if disabled.value.eq_ignore_ascii_case("true") {
-                return Ok(None);
+    /// A signal is exported if `otlp` is among its exporters. Without a supported exporter, an endpoint enables the export.
+    fn export(&mut self, signal: &str, supported: &[&str]) -> Option<Variable> {
+        if self.choice("OTEL_SDK_DISABLED", &["true", "false"]) == Some("true") {
+            return None;
+        }
+        if let Some(exporters) = self.get(&format!("OTEL_{signal}_EXPORTER")) {
+            let names = exporters.value.to_ascii_lowercase();
+            let (known, unknown): (Vec<_>, Vec<_>) =
+                names.split(',').map(str::trim).partition(|name| supported.contains(name));
+            if !unknown.is_empty() {
+                self.ignore(&exporters.name, &unknown.join(","), &one_of(supported));
+            }
+            if !known.is_empty() {
+                return known.contains(&"otlp").then_some(exporters);
             }
         }
-        let Some(exporters) = self.get(&format!("OTEL_{signal}_EXPORTER")) else {
-            return Ok(self.exporter_option(signal, "ENDPOINT"));
-        };
-        let names: Vec<_> = exporters.value.split(',').map(|name| name.trim().to_ascii_lowercase()).collect();
-        if names.iter().any(|name| !supported.contains(&&**name)) {
-            return Err(exporters.unsupported(supported));
-        }
-        Ok(names.iter().any(|name| name == "otlp").then_some(exporters))
+        self.exporter_option(signal, "ENDPOINT")
     }
 
     /// Checks that each of these variables is a number, if it is set. The SDK reads them itself.
     #[cfg(feature = "otlp")]
-    pub(crate) fn check_numbers(&mut self, names: &[&str]) -> Result<(), Error> {
-        names.iter().filter_map(|name| self.get(name)).try_for_each(|variable| variable.number().map(drop))
+    pub(crate) fn check_numbers(&mut self, names: &[&str]) {
+        for name in names {
+            self.parsed(name, "a whole number", |value| value.parse::<usize>().ok());
+        }
     }
 
     /// Marks a variable as used if it asks for what Convoke does anyway.
@@ -100,23 +138,6 @@ impl Variable {
         Error::Variable { name: self.name.clone(), problem: problem.into() }
     }
 
-    /// Checks that the value is one of these, in any case.
-    pub(crate) fn one_of(&self, supported: &[&str]) -> Result<(), Error> {
-        if supported.iter().any(|word| self.value.eq_ignore_ascii_case(word)) {
-            return Ok(());
-        }
-        Err(self.unsupported(supported))
-    }
-
-    pub(crate) fn unsupported(&self, supported: &[&str]) -> Error {
-        self.invalid(format!("`{}` is not supported; use `{}`", self.value, supported.join("` or `")))
-    }
-
-    #[cfg(feature = "otlp")]
-    pub(crate) fn number(&self) -> Result<u32, Error> {
-        self.value.parse().map_err(|_| self.invalid(format!("`{}` is not a whole number", self.value)))
-    }
-
     /// Parses `key=value,key=value` with percent-encoded values.
     pub(crate) fn pairs(&self) -> Result<Vec<(String, String)>, Error> {
         let pair = |entry: &str| {
@@ -128,4 +149,13 @@ impl Variable {
             || self.invalid("it is malformed; write `key=value,key=value`, with the values percent-encoded");
         pairs.collect::<Option<_>>().ok_or_else(malformed)
     }
+}
+
+/// The names of an exporter's option, for one signal and for all signals.
+pub(crate) fn option_names(signal: &str, option: &str) -> [String; 2] {
+    [format!("OTEL_EXPORTER_OTLP_{signal}_{option}"), format!("OTEL_EXPORTER_OTLP_{option}")]
+}
+
+fn one_of(words: &[&str]) -> String {
+    format!("`{}`", words.join("` or `"))
 }

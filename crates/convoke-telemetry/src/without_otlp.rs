@@ -14,7 +14,7 @@ impl Export {
         _: &Resource,
         meters: MeterProviderBuilder,
     ) -> Result<(Self, MeterProviderBuilder), Error> {
-        match variables.metrics_export()?.or(variables.traces_export()?) {
+        match variables.metrics_export().or(variables.traces_export()) {
             Some(variable) => Err(variable.invalid(
                 "this program was built without the OTLP exporter; enable the Cargo feature `otlp`, or set OTEL_SDK_DISABLED=true",
             )),

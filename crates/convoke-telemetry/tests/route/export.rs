@@ -91,30 +91,47 @@ async fn a_value_that_cannot_be_used_fails_at_startup_with_the_name_of_its_varia
     let collector = Collector::https(&certificates, false).await;
     let authority = text(certificates.authority());
     for (name, value) in [
-        ("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc"),
-        ("OTEL_EXPORTER_OTLP_METRICS_PROTOCOL", "http/json"),
-        ("OTEL_EXPORTER_OTLP_COMPRESSION", "zstd"),
-        ("OTEL_EXPORTER_OTLP_TIMEOUT", "10s"),
         ("OTEL_EXPORTER_OTLP_ENDPOINT", "127.0.0.1:1"),
         ("OTEL_EXPORTER_OTLP_ENDPOINT", "https://user:s3cret@127.0.0.1:1"),
         ("OTEL_EXPORTER_OTLP_HEADERS", "authorization: s3cret"),
         ("OTEL_EXPORTER_OTLP_HEADERS", "authorization=s3cret%0A"),
         ("OTEL_EXPORTER_OTLP_CERTIFICATE", "no/such.pem"),
         ("OTEL_EXPORTER_OTLP_CLIENT_KEY", "s3cret"),
-        ("OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE", "often"),
-        ("OTEL_TRACES_EXPORTER", "zipkin"),
-        ("OTEL_TRACES_SAMPLER", "xray"),
-        ("OTEL_TRACES_SAMPLER_ARG", "10%"),
-        ("OTEL_BSP_SCHEDULE_DELAY", "-1"),
         ("OTEL_RESOURCE_ATTRIBUTES", "blue"),
     ] {
-        let variables =
-            [("SSL_CERT_FILE", &*authority), ("OTEL_TRACES_SAMPLER", "traceidratio"), (name, value)];
-        let log = collector.export(&variables).await;
+        let log = collector.export(&[("SSL_CERT_FILE", &*authority), (name, value)]).await;
         assert!(
             log.contains(&format!("failed to start: cannot use {name}: ")) && !log.contains("s3cret"),
             "{log}"
         );
+    }
+}
+
+#[tokio::test]
+async fn an_unsupported_choice_or_number_is_ignored_with_one_warning() {
+    for (name, value) in [
+        ("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc"),
+        ("OTEL_EXPORTER_OTLP_METRICS_PROTOCOL", "http/json"),
+        ("OTEL_EXPORTER_OTLP_COMPRESSION", "zstd"),
+        ("OTEL_EXPORTER_OTLP_TIMEOUT", "10s"),
+        ("OTEL_EXPORTER_OTLP_TRACES_TIMEOUT", "0"),
+        ("OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE", "often"),
+        ("OTEL_SDK_DISABLED", "yes"),
+        ("OTEL_TRACES_EXPORTER", "zipkin"),
+        ("OTEL_METRICS_EXPORTER", "console,otlp"),
+        ("OTEL_TRACES_SAMPLER", "xray"),
+        ("OTEL_TRACES_SAMPLER_ARG", "-0.5"),
+        ("OTEL_BSP_SCHEDULE_DELAY", "-1"),
+    ] {
+        let collector = Collector::http().await;
+        let log = collector.export(&[("OTEL_TRACES_SAMPLER", "traceidratio"), (name, value)]).await;
+        let warnings: Vec<_> = log.lines().filter(|line| line.contains("WARN")).collect();
+        let unsupported = value.trim_end_matches(",otlp");
+        assert!(matches!(warnings[..], [line] if line.contains(name) && line.contains(unsupported)), "{log}");
+        for path in ["/v1/traces", "/v1/metrics"] {
+            let request = collector.request(path).unwrap_or_else(|| panic!("{name}: no {path}: {log}"));
+            assert!(request.contains("content-type: application/x-protobuf"), "{request}");
+        }
     }
 }
 
