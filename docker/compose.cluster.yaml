@@ -8,9 +8,7 @@ name: convoke-orders-cluster
 
 x-orders: &orders
   image: convoke-orders
-  build:
-    context: ..
-    dockerfile: docker/Dockerfile
+  pull_policy: never
   environment:
     ORDERS_CLUSTER: "true"
     ORDERS_CLUSTER_SECRET: ${ORDERS_CLUSTER_SECRET:?set it to what all nodes know and nobody else, such as the output of openssl rand -hex 32}
@@ -25,6 +23,10 @@ x-orders: &orders
 services:
   node1:
     <<: *orders
+    # Only this service builds the image, because concurrent builds of one tag can fail.
+    build:
+      context: ..
+      dockerfile: docker/Dockerfile
     command: ["node", "--node", "node1"]
     ports: ["127.0.0.1:5001:5000"]
     volumes: ["node1:/var/lib/orders"]

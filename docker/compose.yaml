@@ -8,9 +8,7 @@ name: convoke-orders
 
 x-orders: &orders
   image: convoke-orders
-  build:
-    context: ..
-    dockerfile: docker/Dockerfile
+  pull_policy: never
   environment:
     NATS_URL: nats://nats:4222
     REDIS_URL: redis://redis:6379
@@ -48,6 +46,10 @@ services:
 
   node1:
     <<: *orders
+    # Only this service builds the image, because concurrent builds of one tag can fail.
+    build:
+      context: ..
+      dockerfile: docker/Dockerfile
     command: ["node", "--listen", "0.0.0.0:5000", "--node", "node1"]
     ports: ["127.0.0.1:5001:5000"]
 

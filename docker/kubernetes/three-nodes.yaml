@@ -1,4 +1,4 @@
-# The replicated key-value store of examples/three-nodes:
+# The replicated key-value store of examples/three-nodes. It needs three machines, one for each member:
 #   docker build -f docker/three-nodes/Dockerfile -t convoke-three-nodes .    and push it to where the cluster finds it
 #   kubectl create secret generic three-nodes --from-literal=secret=$(openssl rand -hex 32)
 #   kubectl apply -f docker/kubernetes/three-nodes.yaml
@@ -57,9 +57,8 @@ spec:
   replicas: 3
   # Members have numbers from 1 on.
   ordinals: { start: 1 }
+  # No member is ready without a majority, so they must start together.
   podManagementPolicy: Parallel
-  # The next member is restarted when this one has had time to catch up.
-  minReadySeconds: 10
   selector: { matchLabels: { app: three-nodes } }
   template:
     metadata:
@@ -74,11 +73,11 @@ spec:
         fsGroup: 10001
         seccompProfile: { type: RuntimeDefault }
       # Two members on one machine would be lost together, and the majority with them.
-      topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: DoNotSchedule
-          labelSelector: { matchLabels: { app: three-nodes } }
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector: { matchLabels: { app: three-nodes } }
       containers:
         - name: three-nodes
           image: convoke-three-nodes
@@ -104,6 +103,9 @@ spec:
             - { name: configuration, mountPath: /etc/three-nodes }
           readinessProbe:
             httpGet: { path: /health, port: health }
+            # A restarted member gets this long to catch up before a rollout stops the next one. `minReadySeconds` cannot do
+            # that, because many versions of Kubernetes ignore it with `Parallel`.
+            initialDelaySeconds: 10
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 1

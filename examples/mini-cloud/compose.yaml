@@ -4,9 +4,7 @@ name: convoke-mini-cloud
 
 x-node: &node
   image: convoke-mini-cloud
-  build:
-    context: ../..
-    dockerfile: examples/mini-cloud/Dockerfile
+  pull_policy: never
   environment:
     # Only the nodes reach each other's Raft ports. Set both beyond a first look.
     CLUSTER_SECRET: ${CLUSTER_SECRET:-a secret of this example alone}
@@ -18,6 +16,10 @@ x-node: &node
 services:
   node1:
     <<: *node
+    # Only this service builds the image, because concurrent builds of one tag can fail.
+    build:
+      context: ../..
+      dockerfile: examples/mini-cloud/Dockerfile
     command: ["-config", "/etc/mini-cloud/docker-node1.yaml"]
     ports: ["127.0.0.1:9001:9001"]
     volumes: ["node1:/data"]
