@@ -16,7 +16,10 @@ use axum::{
     middleware::{from_fn, from_fn_with_state},
     routing::{get, post},
 };
-use convoke::http::{GuardError, fallbacks};
+use convoke::{
+    config_file::SecretText,
+    http::{GuardError, fallbacks},
+};
 use convoke_cluster::{Cluster, kv};
 
 use self::metrics::{KvOperations, RequestMeter};
@@ -35,6 +38,7 @@ struct ApiState {
     node_id: String,
     raft_addr: String,
     http_url: String,
+    join_url: SecretText,
     token: Option<convoke::http::Bearer>,
     operations: KvOperations,
     /// For what only the leader knows.
@@ -53,6 +57,7 @@ impl Api {
             node_id: settings.node_id.clone(),
             raft_addr: settings.raft_addr.clone(),
             http_url: settings.http_url.clone(),
+            join_url: settings.join_url.clone(),
             token: token.map(|token| convoke::http::bearer([token])).transpose()?,
             operations: KvOperations::new(&cluster),
             cluster,

@@ -1,5 +1,5 @@
 //! Who is a member, and what each of them is.
-use std::{convert::Infallible, time::Duration};
+use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 
 use axum::{
     Json,
@@ -12,7 +12,8 @@ use convoke::{
     http::{JsonBody, ProblemDetails},
 };
 use convoke_cluster::{Leadership, Member, MemberInfo, Role, Standing};
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{Stream, StreamExt, stream, stream::FuturesUnordered};
+use reqwest::Url;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -175,6 +176,14 @@ enum MemberHealth {
     Unknown,
 }
 
+impl ListedMember {
+    /// The member's Raft host with its HTTP port. In a container, `localhost` in `http_url` is not that member.
+    fn url_for_members(&self) -> Option<String> {
+        let port = Url::parse(self.http_url.as_deref()?).ok()?.port()?;
+        Some(format!("http://{}:{port}", self.raft_addr.rsplit_once(':')?.0))
+    }
+}
+
 impl Members {
     /// What the leader knows, or this node while there is none.
     async fn now(api: &Api) -> Self {
@@ -183,16 +192,31 @@ impl Members {
             return here;
         }
         let leads = here.members.iter().find(|member| member.role == MemberRole::Leader);
-        let url = leads.and_then(|leader| leader.http_url.as_deref());
-        let Some(url) = url.filter(|url| *url != api.0.http_url) else { return here };
-        let asked = async {
-            let request = api.0.client.get(format!("{url}/cluster/members")).header(FORWARD, "false");
-            request.timeout(LEADER_WITHIN).send().await?.error_for_status()?.json().await
-        };
-        asked.await.unwrap_or_else(|error: reqwest::Error| {
-            tracing::debug!(%error, "failed to get the member status from the leader");
-            here
-        })
+        // `http_url` is for clients, and members may not reach it. The node at `join_url` may be the leader too.
+        let urls = leads.into_iter().flat_map(|leader| [leader.http_url.clone(), leader.url_for_members()]);
+        let mut urls: BTreeSet<_> = urls.flatten().collect();
+        urls.insert(api.0.join_url.expose().to_owned());
+        urls.retain(|url| !url.is_empty() && *url != api.0.http_url);
+        let mut asked: FuturesUnordered<_> = urls.into_iter().map(|url| Self::known_at(api, url)).collect();
+        while let Some(answer) = asked.next().await {
+            match answer {
+                Ok(known) if known.is_from_leader() => return known,
+                Ok(_) => {}
+                Err(error) => {
+                    tracing::debug!(error = %error.without_url(), "failed to get the member status from the leader");
+                }
+            }
+        }
+        here
+    }
+
+    async fn known_at(api: &Api, url: String) -> reqwest::Result<Self> {
+        let request = api.0.client.get(format!("{url}/cluster/members")).header(FORWARD, "false");
+        request.timeout(LEADER_WITHIN).send().await?.error_for_status()?.json().await
+    }
+
+    fn is_from_leader(&self) -> bool {
+        self.members.iter().any(|member| member.role != MemberRole::Leader && member.lag.is_some())
     }
 
     fn known_here(api: &Api) -> Self {

@@ -1,5 +1,7 @@
 //! A node that cannot serve says so, and why.
 
+use std::net::TcpListener;
+
 use convoke_testing::eventually_within;
 
 use crate::cluster::{Cluster, WITHIN};
@@ -58,4 +60,42 @@ async fn members_that_have_all_moved_find_each_other_through_the_join_url() {
         })
         .await;
     }
+}
+
+async fn all_report_three_members_up(cluster: &Cluster) {
+    for n in 0..3 {
+        eventually_within(WITHIN, "all members are reported as up", async || {
+            let (_, members) = cluster.ask(n, "/cluster/members").await;
+            if members.matches(r#""health":"up""#).count() == 3 { Ok(()) } else { Err(members) }
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn followers_report_health_if_only_clients_can_reach_the_host_in_the_leaders_url() {
+    let mut cluster = Cluster::prepared();
+    // As with Compose: the port is right, and the node does not listen on that host.
+    let run = |cluster: &mut Cluster, n: usize| {
+        let url = cluster.nodes[n].url.replace("127.0.0.1", "127.0.0.2");
+        cluster.run_changed(n, |node| node.env("MINI_CLOUD_HTTP_URL", url));
+    };
+    (0..3).for_each(|n| run(&mut cluster, n));
+    cluster.all_vote().await;
+    // The node at `join_url` must not be the leader.
+    cluster.nodes[0].stop().await;
+    cluster.another_leads(0).await;
+    run(&mut cluster, 0);
+    all_report_three_members_up(&cluster).await;
+}
+
+#[tokio::test]
+async fn followers_report_health_through_the_join_url_if_the_leaders_url_does_not_respond() {
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let url = format!("http://{}", silent.local_addr().expect("it listens"));
+    let mut cluster = Cluster::prepared();
+    cluster.run_changed(0, |node| node.env("MINI_CLOUD_HTTP_URL", url));
+    cluster.run(1);
+    cluster.run(2);
+    all_report_three_members_up(&cluster).await;
 }
