@@ -92,8 +92,10 @@ pub(crate) struct ConsumerCursor {
     newest: Option<(u64, SystemTime)>,
     /// For a view: no event up to this one is still to be delivered. Other consumers keep this at the server.
     read_until: Option<u64>,
-    /// The end of the stream when the node first looked, which is where a new node starts.
+    /// The end of the stream when the node first looked.
     first_end: Option<u64>,
+    /// When the node started this consumer. The plain handlers of a new node get the events from then on.
+    started: Option<resume::NodeStart>,
     flight: Arc<UnsettledEvents>,
     /// Events up to this one are handed over one at a time: one of them may have ended the node.
     suspects_until: u64,
@@ -125,7 +127,8 @@ impl EventConsumer {
     /// Runs until the node leaves. `attached` receives the result of the first attach.
     pub(crate) async fn run(self, attached: oneshot::Sender<Result<(), Error>>) {
         let mut attached = Some(attached);
-        let mut cursor = ConsumerCursor::default();
+        let started = Some(resume::NodeStart::now(&self.server));
+        let mut cursor = ConsumerCursor { started, ..ConsumerCursor::default() };
         let mut backoff = ATTACH_BACKOFF;
         self.server.health.consumer_waits(&self.label(), "it is being set up");
         while self.streams_ready().await {

@@ -4,6 +4,8 @@
 //! wait, behind newer events of its key. So each attach makes a new consumer there, and removes the last one only then. What
 //! was handled and not acknowledged comes again, too: the node's record says that it is done.
 
+use std::time::{Duration, Instant, SystemTime};
+
 use convoke_core::backend::transport::{Position, ResumePoint, Settled, StreamMark, StreamNotice};
 use serde_json::json;
 
@@ -15,10 +17,32 @@ use crate::{
     base::error::Error,
     dead_letters::max_deliver::{MaxDeliverAdvisory, MaxDeliverWatch},
     jetstream::declare::StreamInfo,
+    server::ServerAccess,
 };
 
 /// The metadata in which a consumer remembers how many processes of its node ended over the first event it had in hand.
 const CRASHES: &str = "convoke-crashes";
+/// A start waits longer than this for its first attach, so an attach within this time is part of the start.
+const PROMPT_ATTACH: Duration = Duration::from_secs(1);
+
+/// The moment at which a node started a consumer.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct NodeStart {
+    at: Instant,
+    had_streams: bool,
+}
+
+impl NodeStart {
+    pub(super) fn now(server: &ServerAccess) -> Self {
+        Self { at: Instant::now(), had_streams: server.link.is_connected() && server.health.was_ready() }
+    }
+
+    /// The broker's time at the start, or `None` if the node is still starting. Only a late attach depends on clocks.
+    fn broker_time(self, server: &ServerAccess) -> Option<SystemTime> {
+        let (now, waited) = (server.clock.now().unwrap_or_else(SystemTime::now), self.at.elapsed());
+        now.checked_sub(waited).filter(|_| !self.had_streams || waited >= PROMPT_ATTACH)
+    }
+}
 
 /// The place at which a node goes on.
 #[derive(Debug, PartialEq, Eq)]
@@ -84,7 +108,10 @@ pub(super) async fn attach(
             repeats_until = state.state.last_seq;
         }
         let read = cursor.flight.oldest().or(cursor.last_seen.map(|last| last + 1));
-        (saved.or(read).or(replaced_from).unwrap_or(first_end + 1), Some(0))
+        match saved.or(read).or(replaced_from) {
+            Some(next) => (next, Some(0)),
+            None => (first_since_start(consumer, &state, first_end, cursor.started).await?, Some(0)),
+        }
     };
     let (next, read_until) = replaced_from.map_or((next, read_until), |from| (next.min(from), Some(0)));
     let start = consumer.start_within(&state, next, read_until).await?;
@@ -108,6 +135,22 @@ pub(super) async fn attach(
     }
     cursor.last_seen.get_or_insert(start - 1);
     Ok(AttachedConsumer { acknowledged, ..consumer.attached(&state, &info, start, cursor) })
+}
+
+/// Where a new node begins. If it started without NATS, events were stored before its first look, perhaps from its own outbox.
+async fn first_since_start(
+    consumer: &EventConsumer,
+    stream: &StreamInfo,
+    first_end: u64,
+    started: Option<NodeStart>,
+) -> Result<u64, Error> {
+    let started = started.and_then(|started| started.broker_time(&consumer.server));
+    let Some(started) = started.filter(|time| stream.newest().is_some_and(|(_, stored)| stored > *time))
+    else {
+        return Ok(first_end + 1);
+    };
+    let found = consumer.events().first_after(started, stream.first_kept()..first_end + 1).await;
+    found.map_err(|error| consumer.failed(&error))
 }
 
 /// Resets the count of crashes at a graceful shutdown, so that deployments do not dead-letter an event that is only waiting.
