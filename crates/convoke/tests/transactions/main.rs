@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod deployments;
+mod first_start;
 mod gaps;
 mod growth;
 mod large_rows;

@@ -200,7 +200,7 @@ impl Members {
         let mut asked: FuturesUnordered<_> = urls.into_iter().map(|url| Self::known_at(api, url)).collect();
         while let Some(answer) = asked.next().await {
             match answer {
-                Ok(known) if known.is_from_leader() => return known,
+                Ok(known) if known.is_from_leader() && known.term >= here.term => return known,
                 Ok(_) => {}
                 Err(error) => {
                     tracing::debug!(error = %error.without_url(), "failed to get the member status from the leader");
