@@ -5,6 +5,7 @@ mod bus;
 mod consumer;
 mod dead_letters;
 mod delayed;
+mod durable;
 mod history;
 mod jobs;
 mod last_node;
@@ -16,7 +17,12 @@ mod stores;
 mod versions;
 mod watch;
 
-use std::{fmt, panic::AssertUnwindSafe, sync::Arc, time::SystemTime};
+use std::{
+    fmt,
+    panic::AssertUnwindSafe,
+    sync::{Arc, OnceLock},
+    time::{Duration, SystemTime},
+};
 
 use futures_util::{FutureExt, future::join_all};
 use tokio::time::{Instant, timeout_at};
@@ -28,13 +34,15 @@ use crate::{
         dead_letter::{DeadLetter, DeadLetters},
         parking::ParkingStore,
         report::{Backlogs, NodeAnswer, NodeInspector, NodeQuestion},
+        stores::Stores,
         transport::{
             BrokerPauses, Cancellation, Capability, Consume, ConsumeSpec, DelayedPage, EventRange,
             EventReader, Incoming, LeaveReport, NodeIdentity, Outgoing, Receipt, Response, Serve, ServeSpec,
-            Settled, Transport, TransportError, TransportErrorKind, TransportHealth,
+            Settled, Subscription, Transport, TransportError, TransportErrorKind, TransportHealth,
         },
     },
     base::sync::Mutex,
+    config::Config,
     message::{
         codec::{Codec, CodecError},
         error::DeliveryError,
@@ -43,15 +51,23 @@ use crate::{
     runtime::dispatch::EndpointServer,
 };
 use bus::{BusHub, EnteredRequest, MESSAGE_BYTES_MAX};
+use durable::{DurableBus, DurableSettings, TableLetters};
 use member::BusMembership;
 
 #[doc(hidden)]
 pub use crate::base::test_clock::TestClock;
+pub(crate) use durable::prepare_waiting_work;
 pub(crate) use stores::stores_of_one_node;
 pub use stores::{InProcessStores, stores_in_process};
 pub use watch::{Bus, Faults};
 
+/// The time that a stopping node has at least to delete the rows that it has settled.
+const LAST_DELETE_MIN: Duration = Duration::from_millis(250);
+
 /// A transport within one process. To put several nodes on one bus, use [`another_node`](Self::another_node).
+///
+/// A bus that you create keeps its messages in memory. An app without a transport gets one that keeps jobs, the events of groups
+/// and dead letters in the app's SQL stores, if it has any.
 ///
 /// ```
 /// # use convoke_core::in_process::InProcess;
@@ -62,6 +78,9 @@ pub use watch::{Bus, Faults};
 pub struct InProcess {
     bus: Arc<BusHub>,
     membership: Mutex<Option<Arc<BusMembership>>>,
+    settings: Option<DurableSettings>,
+    /// Set by `open` if there are settings. The error says why the table is unusable.
+    durable: OnceLock<Result<Arc<DurableBus>, TransportError>>,
 }
 
 impl InProcess {
@@ -71,7 +90,28 @@ impl InProcess {
     }
 
     fn on(bus: Arc<BusHub>) -> Self {
-        Self { bus, membership: Mutex::new(None) }
+        Self { bus, membership: Mutex::new(None), settings: None, durable: OnceLock::new() }
+    }
+
+    /// Creates a bus for one node that keeps its waiting work in these stores, if they can hold it.
+    #[doc(hidden)]
+    pub fn durable(stores: &Stores, config: &Config) -> Self {
+        Self { settings: DurableSettings::of(stores, config), ..Self::new() }
+    }
+
+    /// Returns `true` if the bus is open and keeps its waiting work in a database.
+    #[doc(hidden)]
+    pub fn is_durable(&self) -> bool {
+        self.table().is_some()
+    }
+
+    /// How long a group remembers an event of the table. Its row outlasts `retention` if a handler waits or the service is down.
+    pub(crate) fn group_retention(&self) -> Option<Duration> {
+        self.table().map(|_| Duration::from_hours(7 * 24))
+    }
+
+    fn table(&self) -> Option<&Arc<DurableBus>> {
+        self.durable.get()?.as_ref().ok()
     }
 
     /// Returns a transport for another node on the same bus.
@@ -171,6 +211,9 @@ impl Transport for InProcess {
                 return Err(TransportError::new(TransportErrorKind::Refused, text));
             };
             *self.membership.lock() = Some(membership);
+            if let Some(settings) = &self.settings {
+                let _ = self.durable.set(DurableBus::open(settings.clone(), node).await); // a node opens its transport once
+            }
             Ok(())
         })
     }
@@ -214,27 +257,38 @@ impl Transport for InProcess {
         })
     }
 
-    fn backlog(&self, _: Instant) -> BoxFuture<'_, Result<u64, TransportError>> {
+    fn backlog(&self, by: Instant) -> BoxFuture<'_, Result<u64, TransportError>> {
         let membership = self.membership();
         let backlog = membership.map_or(0, |membership| self.bus.backlog(&membership.identity.service));
-        Box::pin(std::future::ready(Ok(backlog)))
+        let Some(table) = self.table() else { return Box::pin(std::future::ready(Ok(backlog))) };
+        let in_memory = backlog.saturating_sub(table.in_flight.count() as u64);
+        Box::pin(async move { Ok(in_memory + table.add_backlogs(&mut Backlogs::default(), by).await?) })
     }
 
     fn backlogs<'a>(
         &'a self,
         _: Option<&'a str>,
-        _: Instant,
+        by: Instant,
     ) -> BoxFuture<'a, Result<Backlogs, TransportError>> {
         let backlogs = self.membership().map(|membership| self.bus.backlogs(&membership.identity.service));
-        Box::pin(std::future::ready(Ok(backlogs.unwrap_or_default())))
+        Box::pin(async move {
+            let mut backlogs = backlogs.unwrap_or_default();
+            if let Some(table) = self.table() {
+                table.add_backlogs(&mut backlogs, by).await?;
+            }
+            Ok(backlogs)
+        })
     }
 
     fn delayed(
         &self,
         after: u64,
         limit: usize,
-        _: Instant,
+        by: Instant,
     ) -> BoxFuture<'_, Result<DelayedPage, TransportError>> {
+        if let Some(table) = self.table() {
+            return Box::pin(table.delayed(after, limit, by));
+        }
         let page = self.bus.scheduled.lock().page(after, limit);
         Box::pin(std::future::ready(Ok(page)))
     }
@@ -244,12 +298,18 @@ impl Transport for InProcess {
         job: u128,
         message: Outgoing,
         due: SystemTime,
-        _: Instant,
+        by: Instant,
     ) -> BoxFuture<'_, Result<Receipt, TransportError>> {
+        if let Some(table) = self.table() {
+            return Box::pin(table.enqueue(message, Some(due), Some(job), by));
+        }
         Box::pin(async move { self.bus.schedule(message, due, Some(job)) })
     }
 
-    fn cancel_copies(&self, id: Uuid, _: Instant) -> BoxFuture<'_, Result<Cancellation, TransportError>> {
+    fn cancel_copies(&self, id: Uuid, by: Instant) -> BoxFuture<'_, Result<Cancellation, TransportError>> {
+        if let Some(table) = self.table() {
+            return Box::pin(table.cancel(id, true, by));
+        }
         Box::pin(async move { Ok(self.bus.cancel_copies(id)) })
     }
 
@@ -258,8 +318,8 @@ impl Transport for InProcess {
         message: Outgoing,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Receipt, TransportError>> {
-        if self.bus.has_history() {
-            return Box::pin(self.publish_with_history(message, deadline));
+        if self.bus.has_history() || self.table().is_some_and(|table| table.has_group_for(message.name)) {
+            return Box::pin(self.publish_durably(message, deadline));
         }
         Box::pin(async move { self.bus.publish(message) })
     }
@@ -292,8 +352,11 @@ impl Transport for InProcess {
         &self,
         message: Outgoing,
         due: Option<SystemTime>,
-        _: Instant,
+        by: Instant,
     ) -> BoxFuture<'_, Result<Receipt, TransportError>> {
+        if let Some(table) = self.table() {
+            return Box::pin(table.enqueue(message, due, None, by));
+        }
         Box::pin(async move {
             match due {
                 Some(due) => self.bus.schedule(message, due, None),
@@ -302,11 +365,19 @@ impl Transport for InProcess {
         })
     }
 
-    fn cancel(&self, id: Uuid, _: Instant) -> BoxFuture<'_, Result<bool, TransportError>> {
+    fn cancel(&self, id: Uuid, by: Instant) -> BoxFuture<'_, Result<bool, TransportError>> {
+        if let Some(table) = self.table() {
+            return Box::pin(async move {
+                Ok(matches!(table.cancel(id, false, by).await?, Cancellation::Removed(_)))
+            });
+        }
         Box::pin(async move { Ok(self.bus.cancel(id)) })
     }
 
-    fn dead_letter(&self, letter: DeadLetter, _: Instant) -> BoxFuture<'_, Result<u64, TransportError>> {
+    fn dead_letter(&self, letter: DeadLetter, by: Instant) -> BoxFuture<'_, Result<u64, TransportError>> {
+        if let Some(table) = self.table() {
+            return Box::pin(table.dead_letter(letter, by));
+        }
         Box::pin(async move {
             let membership = self.membership();
             let service = membership.as_ref().map_or("", |membership| membership.identity.service.as_str());
@@ -317,7 +388,7 @@ impl Transport for InProcess {
     }
 
     fn dead_letters(&self) -> Option<Arc<dyn DeadLetters>> {
-        Some(self.bus().letters())
+        Some(self.table().map_or_else(|| self.bus().letters(), |table| Arc::new(TableLetters(table.clone()))))
     }
 
     fn pauses(&self) -> Option<BrokerPauses> {
@@ -329,6 +400,9 @@ impl Transport for InProcess {
     }
 
     fn parking(&self) -> Option<Arc<dyn ParkingStore>> {
+        if let Some(table) = self.table() {
+            return Some(Arc::new(TableLetters(table.clone())));
+        }
         let service =
             self.membership().map_or_else(String::new, |membership| membership.identity.service.clone());
         Some(Arc::new(dead_letters::BusParking { bus: self.bus.clone(), service }))
@@ -345,6 +419,11 @@ impl Transport for InProcess {
         &'a self,
         plan: &'a crate::backend::transport::GroupPlan,
     ) -> BoxFuture<'a, Result<(), TransportError>> {
+        // The relay starts before the consumers, and its events must find their groups.
+        if let Some(table) = self.table() {
+            plan.groups().for_each(|(group, _, names)| table.add_group(group, &names));
+            return Box::pin(std::future::ready(Ok(())));
+        }
         Box::pin(async move { consumer::prepare_groups(&self.bus, &self.open_membership()?.identity, plan) })
     }
 
@@ -354,7 +433,11 @@ impl Transport for InProcess {
         consume: Arc<dyn Consume>,
     ) -> BoxFuture<'_, Result<(), TransportError>> {
         Box::pin(async move {
-            consumer::start(&self.bus, &self.open_membership()?, spec, consume);
+            let membership = self.open_membership()?;
+            let table = self.table().inspect(|table| table.consume(&membership, &spec, &consume));
+            if table.is_none() || matches!(spec.subscription, Subscription::Node | Subscription::View) {
+                consumer::start(&self.bus, &membership, spec, consume);
+            }
             Ok(())
         })
     }
@@ -362,7 +445,12 @@ impl Transport for InProcess {
     fn leave(&self, deadline: Instant) -> BoxFuture<'_, LeaveReport> {
         Box::pin(async move {
             let Some(membership) = self.membership() else { return LeaveReport::default() };
-            self.bus.leave(&membership, deadline).await
+            let report = self.bus.leave(&membership, deadline).await;
+            if let Some(table) = self.table() {
+                // A row that stays is delivered again, and finds its claim completed.
+                let _ = timeout_at(deadline.max(Instant::now() + LAST_DELETE_MIN), table.tasks.rest()).await;
+            }
+            report
         })
     }
 

@@ -8,6 +8,7 @@ pub(crate) mod migrate;
 mod outbox;
 mod outbox_admin;
 mod projection;
+mod queue;
 
 use std::{
     fmt,

@@ -91,8 +91,9 @@ pub(super) fn build(mut app: App) -> Result<Built, BuildError> {
         problems.append(&mut warnings);
     }
     let forgotten = forgotten(&app);
-    let transport = app.transport.take().unwrap_or_else(|| Arc::new(InProcess::new()));
     let stores = app.stores.take().unwrap_or_else(stores_of_one_node);
+    let transport =
+        app.transport.take().unwrap_or_else(|| Arc::new(InProcess::durable(&stores, &app.config)));
     problems.extend(read_models::problems(&infos, &app.kept, &stores));
     if transport.capability().networked {
         problems.extend(process_local(&infos, &stores));

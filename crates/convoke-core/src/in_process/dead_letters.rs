@@ -41,7 +41,7 @@ const DEAD_MAX: usize = 10_000;
 /// With this many dead letters stored, those of unreadable messages are rejected.
 const UNREADABLE_MAX: usize = DEAD_MAX / 2;
 /// The time for which it is remembered that a replay was handled.
-const KEEP: Duration = Duration::from_hours(30 * 24);
+pub(super) const KEEP: Duration = Duration::from_hours(30 * 24);
 /// Takes the place of the service in the queue of a command's replays.
 const ANY_SERVICE: &str = "*";
 /// Pause before a replay that was handed back is handed over again: its node is leaving.

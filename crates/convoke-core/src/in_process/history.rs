@@ -44,7 +44,7 @@ impl InProcess {
         self.bus.history_written.notified()
     }
 
-    pub(super) async fn publish_with_history(
+    pub(super) async fn publish_durably(
         &self,
         event: Outgoing,
         deadline: Instant,
@@ -52,6 +52,10 @@ impl InProcess {
         let (event, mut written) = (self.bus.as_stored(event)?, Vec::new());
         event.envelope.id(); // made now, so that every copy has the same
         self.append(&event, &mut written, deadline).await?;
+        // After the history, so that it has every event which a group's row may later bring to a broker.
+        if let Some(table) = self.table() {
+            table.publish(&event, deadline).await?;
+        }
         let receipt = self.bus.publish(event.clone())?;
         // A node that started meanwhile has copied the bus without this event.
         self.append(&event, &mut written, deadline).await?;

@@ -17,7 +17,9 @@ impl InProcess {
 
     /// Waits until the service has handled its events and its due jobs, or until the deadline.
     pub(crate) async fn finish_backlog(&self, service: &str, deadline: Instant) {
-        while self.bus.backlog(service) > 0 && Instant::now() < deadline {
+        // What is in the table waits for the next start.
+        let safe = || self.table().map_or(0, |table| table.in_flight.count() as u64);
+        while self.bus.backlog(service) > safe() && Instant::now() < deadline {
             sleep(BACKLOG_PAUSE).await;
         }
     }
@@ -25,7 +27,10 @@ impl InProcess {
     /// Counts the messages that are left on the bus as lost.
     pub(crate) fn count_losses(&self, service: &str, report: &mut LeaveReport) {
         let (jobs, events) = self.bus.unsettled(service);
-        // The cancelled and the requeued ones are among them.
-        (report.lost, report.handed_back) = (report.lost.max(jobs + events), 0);
+        // The cancelled ones are among them, and so are the requeued ones unless they are in the table.
+        report.lost = report.lost.max(jobs + events);
+        if self.table().is_none() {
+            report.handed_back = 0;
+        }
     }
 }

@@ -40,6 +40,10 @@ use crate::{
 pub(crate) use history::{HistoryWriter, KeptType};
 pub(crate) use set::Projections;
 
+/// Names the service that has moved an event from its database to its first broker. That service's projections skip the event,
+/// because their history has it from before the move.
+pub(crate) const MOVED_HEADER: &str = "moved-by-convoke";
+
 /// The error of a projection whose record was removed under a running node.
 const FORGOTTEN: &str = "its record was removed while this node ran it, and a rebuild would apply every event again: \
     empty its tables and then restart the node, or deploy it under a new name";

@@ -12,6 +12,8 @@ pub struct Dialect {
     pub(crate) now: &'static str,
     /// The type of columns that hold bytes.
     pub(crate) bytes: &'static str,
+    /// The type of a primary key that the database assigns in increasing order, and never uses again.
+    pub(crate) serial: &'static str,
     /// The elements of `$3`, a list of numbers as JSON.
     pub(crate) numbers: &'static str,
     /// Takes a lock, so that two nodes do not create the tables at once.
@@ -69,6 +71,7 @@ impl Statement {
             let words = [
                 ("{now}", dialect.now),
                 ("{bytes}", dialect.bytes),
+                ("{serial}", dialect.serial),
                 ("{schema_lock}", dialect.schema_lock),
                 ("{skip_locked}", dialect.skip_locked),
                 ("{packed_rows}", dialect.packed_rows),

@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 use sqlx::{AssertSqlSafe, Connection as _, Pool, SqlSafeStr as _};
 use tracing::info;
 
-use super::{Stores, projection::tables};
+use super::{Stores, projection::tables, queue};
 use crate::{
     base::{
         error::{Error, code_of},
@@ -44,17 +44,18 @@ struct Step {
 static STORES: Statement = Statement::new(include_str!("schema.sql"));
 
 /// A released step never changes. Add new ones at the end.
-static STEPS: [Step; 2] = [
+static STEPS: [Step; 3] = [
     Step { number: 1, name: "Convoke's stores", sql: &STORES, is_required: true },
     Step { number: 2, name: "Convoke's projections", sql: &tables::SCHEMA, is_required: false },
+    Step { number: 3, name: "Convoke's queues", sql: &queue::SCHEMA, is_required: false },
 ];
 
 impl<D: SqlDatabase> Stores<D> {
     /// Creates Convoke's tables, or applies the steps that a database from an earlier release lacks. Several nodes can call it
     /// concurrently, and nodes of the earlier release can keep running. If there is nothing to apply, it only reads.
     ///
-    /// If the user may not create the tables of projections, it logs that and succeeds, and only a service with projections
-    /// fails at startup.
+    /// If the user may not create the tables of projections or of a service without a broker, it logs that and succeeds. A
+    /// service that needs them says so at startup.
     ///
     /// If you manage migrations yourself, apply [`schema`](Self::schema) instead.
     ///
@@ -78,7 +79,7 @@ impl<D: SqlDatabase> Stores<D> {
                 Ok(()) => info!(step = step.number, migration = step.name, "applied a migration"),
                 Err(error) if is_duplicate(&error) && step.is_applied(pool).await.map_err(failed)? => {}
                 Err(error) if !step.is_required && MAY_NOT_CREATE.contains(&&*code_of(&error)) => {
-                    info!(%error, "failed to add the tables for projections; only projections need them");
+                    info!(%error, migration = step.name, "failed to add tables that only some services need");
                     break;
                 }
                 Err(error) => return Err(failed(error)),

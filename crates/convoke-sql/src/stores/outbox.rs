@@ -9,6 +9,7 @@ use convoke_core::{
             RowResult, SlotLease, SlotState, SplitCommit, Writes,
         },
         projection::ProjectionStore,
+        queue::QueueStore,
         store::StoreError,
     },
 };
@@ -16,7 +17,7 @@ use futures_util::TryFutureExt as _;
 use tokio::time::{Instant, timeout_at};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Stores, projection::SqlProjections};
+use super::{Stores, projection::SqlProjections, queue::SqlQueues};
 use crate::{database::SqlDatabase, transaction::HandlerTransaction};
 
 /// Commits that add messages to the same slot wait for each other, so there are many slots.
@@ -102,6 +103,10 @@ impl<D: SqlDatabase> OutboxStore for Stores<D> {
 
     fn projections(&self) -> Option<Arc<dyn ProjectionStore>> {
         Some(Arc::new(SqlProjections(self.clone())))
+    }
+
+    fn queues(&self) -> Option<Arc<dyn QueueStore>> {
+        Some(Arc::new(SqlQueues(Arc::clone(&self.inner.lanes))))
     }
 }
 

@@ -12,9 +12,9 @@ use tokio::time::timeout;
 
 use crate::support::{SqliteFile, claim, migrated, stores};
 
-const COMPATIBLE_STEP: &str = "INSERT INTO convoke_schema (id, version) VALUES (3, 1);
+const COMPATIBLE_STEP: &str = "INSERT INTO convoke_schema (id, version) VALUES (100, 1);
     ALTER TABLE convoke_claims ADD COLUMN added BIGINT NOT NULL DEFAULT 0; CREATE TABLE convoke_added (id BIGINT)";
-const INCOMPATIBLE_STEP: &str = "INSERT INTO convoke_schema (id, version) VALUES (4, 2); UPDATE convoke_schema SET version = 2 WHERE id = 1";
+const INCOMPATIBLE_STEP: &str = "INSERT INTO convoke_schema (id, version) VALUES (101, 2); UPDATE convoke_schema SET version = 2 WHERE id = 1";
 const WAITERS: &str = "SELECT count(*) FROM pg_locks WHERE NOT granted";
 
 async fn runs_until_a_step_is_incompatible<D: SqlDatabase>(pool: &Pool<D>)
@@ -59,7 +59,7 @@ async fn nodes_that_start_together_and_the_printed_schema_record_the_same_steps(
     let steps = || query_as::<_, (i64, i64)>("SELECT id, version FROM convoke_schema ORDER BY id");
     assert_eq!(
         steps().fetch_all(&pool).await.expect("the steps"),
-        [(1, 1), (2, 1)],
+        [(1, 1), (2, 1), (3, 1)],
         "older nodes compare row 1"
     );
 
@@ -70,7 +70,7 @@ async fn nodes_that_start_together_and_the_printed_schema_record_the_same_steps(
         raw_sql(printed).execute(&own).await.expect("it can be repeated");
     }
     let steps = query_as::<_, (i64, i64)>("SELECT id, version FROM convoke_schema ORDER BY id");
-    assert_eq!(steps.fetch_all(&own).await.expect("the steps"), [(1, 1), (2, 1)]);
+    assert_eq!(steps.fetch_all(&own).await.expect("the steps"), [(1, 1), (2, 1), (3, 1)]);
 }
 
 #[tokio::test]

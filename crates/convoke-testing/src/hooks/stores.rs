@@ -149,4 +149,7 @@ impl<H: Hooks> OutboxStore for Hooked<dyn OutboxStore, H> {
     fn projections(&self) -> Option<Arc<dyn ProjectionStore>> {
         self.inner.projections()
     }
+    fn queues(&self) -> Option<Arc<dyn convoke_core::backend::queue::QueueStore>> {
+        self.inner.queues()
+    }
 }

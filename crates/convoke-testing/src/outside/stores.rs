@@ -239,6 +239,9 @@ impl OutboxStore for OutsideStores {
     fn projections(&self) -> Option<Arc<dyn ProjectionStore>> {
         Some(Arc::new(OutsideProjections { inner: self.outbox().projections()?, life: self.life.clone() }))
     }
+    fn queues(&self) -> Option<Arc<dyn convoke_core::backend::queue::QueueStore>> {
+        self.outbox().queues()
+    }
 }
 
 impl fmt::Debug for OutsideStores {

@@ -276,7 +276,9 @@ impl<'a> Writer<'a> {
         for fed in events {
             let (event, id) =
                 (fed.event.as_ref().map_err(|problem| obstacle(fed, problem))?, repeatable(fed));
-            if id.is_none_or(|id| applied.insert(id)) {
+            let is_moved =
+                event.envelope.headers.get(super::MOVED_HEADER) == Some(&*self.node.identity.service);
+            if !is_moved && id.is_none_or(|id| applied.insert(id)) {
                 self.apply(handlers, fed, event, &transaction).await?;
                 ids.extend(id);
                 record.applied += 1;

@@ -7,6 +7,7 @@ use super::{
 };
 use crate::{
     backend::projection::{HistoryPage, KEEPER, Place, ProjectionKey, ProjectionRecord, counted_gaps},
+    in_process::InProcess,
     runtime::{
         node::NodeInner,
         projection::{
@@ -95,6 +96,9 @@ pub(super) async fn page(
     // Even a restored stream holds nothing older than its retention.
     let recent =
         node.transport.event_retention().map_or(Duration::MAX, |kept| kept.max(node.config.retention));
+    // Without a broker, the outbox may still relay an event again, to the service's first stream.
+    let is_durable = node.transport.in_process().is_some_and(InProcess::is_durable);
+    let recent = if is_durable { node.config.retention } else { recent };
     let mut fed = Vec::new();
     for row in rows.into_iter().take_while(|row| Place::from(row.position) <= until) {
         let event = event_of(&row).map(Arc::new);
@@ -106,7 +110,7 @@ pub(super) async fn page(
             return if fed.is_empty() { Err(Halt::Outage(newer.to_string())) } else { Ok(fed) };
         }
         // The history holds each ID once, so only the stream can repeat an event, and only a recent one.
-        let may_repeat = !is_local && !row.stored.elapsed().is_ok_and(|age| age > recent);
+        let may_repeat = (is_durable || !is_local) && !row.stored.elapsed().is_ok_and(|age| age > recent);
         fed.push(FedEvent { place: row.position.into(), is_from_stream: false, may_repeat, event });
     }
     Ok(fed)

@@ -1,0 +1,208 @@
+//! The part of the bus that lives in the service's database: jobs, the events of groups, dead letters and parked messages.
+//!
+//! A row is stored before its call returns, and deleted when it is settled. Memory holds only the rows that are in flight.
+mod delayed;
+mod forward;
+mod letters;
+mod parking;
+mod reader;
+mod rows;
+mod startup;
+mod writer;
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout_at},
+};
+
+use super::{member::PendingWork, unencodable};
+use crate::{
+    backend::{
+        queue::{QueueRow, QueueStore, RowQuery},
+        report::{Backlog, Backlogs},
+        store::IdempotencyStore,
+        stores::Stores,
+        transport::{NodeIdentity, Outgoing, Receipt, Subscription, TransportError, TransportErrorKind},
+    },
+    base::{clock::unix_ms, log_limit::LogLimit, sync::Mutex},
+    config::Config,
+    message::{codec::Codec, payload::Payload},
+};
+pub(super) use letters::TableLetters;
+use rows::{GROUP, JOB, TIMER, message_row, time};
+pub(crate) use startup::prepare_waiting_work;
+use writer::RowWriter;
+
+/// What a bus needs of its node to be durable.
+#[derive(Clone)]
+pub(super) struct DurableSettings {
+    store: Arc<dyn QueueStore>,
+    /// Keeps the leases on queues.
+    claims: Arc<dyn IdempotencyStore>,
+    lease: Duration,
+    payload_bytes_max: usize,
+}
+
+impl DurableSettings {
+    pub(super) fn of(stores: &Stores, config: &Config) -> Option<Self> {
+        Some(Self {
+            store: stores.outbox.as_ref()?.queues()?,
+            claims: stores.idempotency.clone(),
+            lease: config.lease,
+            payload_bytes_max: config.limits.payload_bytes_max,
+        })
+    }
+}
+
+/// One node's view of its service's queues.
+pub(super) struct DurableBus {
+    settings: DurableSettings,
+    service: String,
+    scope: String,
+    writer: RowWriter,
+    /// The queues of this node's groups, by wire name.
+    groups: Mutex<HashMap<&'static str, BTreeSet<String>>>,
+    /// Wakes the reader of each queue that this node reads.
+    readers: Mutex<HashMap<String, Arc<Notify>>>,
+    /// Asks for a poll before its time.
+    poll_now: Notify,
+    /// The readers and the poller.
+    pub(super) tasks: PendingWork,
+    /// The rows that handlers have.
+    pub(super) in_flight: PendingWork,
+    failures: LogLimit,
+}
+
+impl DurableBus {
+    /// Fails if the table is unusable for good. A database that is away may still have it.
+    pub(super) async fn open(
+        settings: DurableSettings,
+        node: &NodeIdentity,
+    ) -> Result<Arc<Self>, TransportError> {
+        let scope = scope_of(node);
+        match settings.store.heads(&scope).await {
+            Err(error) if error.kind() == TransportErrorKind::Refused => Err(error),
+            _ => Ok(Arc::new(Self {
+                writer: RowWriter::start(settings.store.clone(), scope.clone()),
+                settings,
+                service: node.service.clone(),
+                scope,
+                groups: Mutex::default(),
+                readers: Mutex::default(),
+                poll_now: Notify::new(),
+                tasks: PendingWork::default(),
+                in_flight: PendingWork::default(),
+                failures: LogLimit::default(),
+            })),
+        }
+    }
+
+    /// Stores the events with these names for a group from now on.
+    pub(super) fn add_group(&self, group: &str, names: &[&'static str]) {
+        let mut groups = self.groups.lock();
+        for name in names {
+            groups.entry(name).or_default().insert(format!("{GROUP}{group}"));
+        }
+    }
+
+    pub(super) fn has_group_for(&self, name: &str) -> bool {
+        self.groups.lock().contains_key(name)
+    }
+
+    /// Stores one row for each group that handles the event.
+    pub(super) async fn publish(&self, event: &Outgoing, by: Instant) -> Result<(), TransportError> {
+        let Some(queues) = self.groups.lock().get(event.name).cloned() else { return Ok(()) };
+        let row = self.row_of(event.clone())?;
+        self.append(queues.into_iter().map(|queue| QueueRow { queue, ..row.clone() }).collect(), by)
+            .await
+            .map(drop)
+    }
+
+    pub(super) async fn enqueue(
+        &self,
+        job: Outgoing,
+        due: Option<SystemTime>,
+        copy_of: Option<u128>,
+        by: Instant,
+    ) -> Result<Receipt, TransportError> {
+        let row = self.row_of(job)?;
+        match due {
+            Some(due) => self.delay(row, due, copy_of, by).await,
+            None => self.append(vec![QueueRow { queue: format!("{JOB}{}", row.name), ..row }], by).await,
+        }
+    }
+
+    /// Rejects a message that its handler could not decode.
+    fn row_of(&self, message: Outgoing) -> Result<QueueRow, TransportError> {
+        let (codec, bytes) = message.payload.encoded(Codec::default()).map_err(unencodable)?;
+        let (size, most) = (bytes.len(), self.settings.payload_bytes_max);
+        if size > most {
+            let text =
+                format!("`{}` has {size} bytes, and `limits.payload_bytes_max` is {most}", message.name);
+            return Err(TransportError::new(TransportErrorKind::TooLarge, text));
+        }
+        message_row(Outgoing { payload: Payload::Bytes { codec, bytes }, ..message })
+    }
+
+    /// Stores rows that have one ID, and wakes their readers.
+    async fn append(&self, rows: Vec<QueueRow>, by: Instant) -> Result<Receipt, TransportError> {
+        let soon = rows.iter().filter(|row| row.due <= unix_ms() + reader::LOOK_AHEAD_MS);
+        let readers: Vec<_> = soon.filter_map(|row| self.readers.lock().get(&row.queue).cloned()).collect();
+        let number = within(by, self.writer.write(rows)).await?;
+        readers.iter().for_each(|reader| reader.notify_one());
+        Ok(Receipt { sequence: number.unwrap_or(0), duplicate: number.is_none() })
+    }
+
+    async fn read(
+        &self,
+        query: RowQuery<'_>,
+        limit: usize,
+        by: Instant,
+    ) -> Result<Vec<QueueRow>, TransportError> {
+        within(by, self.settings.store.read(&self.scope, query, limit)).await
+    }
+
+    async fn remove(&self, numbers: &[u64], by: Instant) -> Result<Vec<u64>, TransportError> {
+        within(by, self.settings.store.remove(&self.scope, numbers, true)).await
+    }
+
+    /// Adds the due jobs and the events of groups, whether or not a node handles them. Returns their number.
+    pub(super) async fn add_backlogs(
+        &self,
+        backlogs: &mut Backlogs,
+        by: Instant,
+    ) -> Result<u64, TransportError> {
+        let (store, now, mut total) = (&self.settings.store, unix_ms(), 0);
+        for (queue, due) in within(by, store.heads(&self.scope)).await? {
+            let subscription = match queue.strip_prefix(GROUP) {
+                Some(group) => Subscription::Group(group.to_owned()),
+                None if due <= now && (queue.starts_with(JOB) || queue.starts_with(TIMER)) => {
+                    Subscription::Jobs
+                }
+                None => continue,
+            };
+            for (name, count, since) in within(by, store.count(&self.scope, &queue, now)).await? {
+                backlogs.add(&subscription, "", &name, Backlog::since(count, time(since)));
+                total += count;
+            }
+        }
+        Ok(total)
+    }
+}
+
+fn scope_of(node: &NodeIdentity) -> String {
+    format!("{}:{}", node.namespace, node.service)
+}
+
+async fn within<T>(
+    by: Instant,
+    call: impl Future<Output = Result<T, TransportError>>,
+) -> Result<T, TransportError> {
+    timeout_at(by, call).await.map_err(|_| TransportErrorKind::TimedOut)?
+}

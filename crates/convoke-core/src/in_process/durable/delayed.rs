@@ -1,0 +1,91 @@
+//! Stores, lists and cancels delayed jobs.
+use std::time::SystemTime;
+
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::{
+    DurableBus,
+    rows::{TIMER, continues_after, message_of, since_1970, time},
+};
+use crate::{
+    backend::{
+        queue::{PAGE_MAX, QueueRow, RowQuery},
+        transport::{Cancellation, DelayedCommand, DelayedPage, Receipt, TransportError},
+    },
+    base::clock::unix_ms,
+};
+
+impl DurableBus {
+    /// The copies of a job that has an idempotency key share a tag.
+    pub(super) async fn delay(
+        &self,
+        row: QueueRow,
+        due: SystemTime,
+        copy_of: Option<u128>,
+        by: Instant,
+    ) -> Result<Receipt, TransportError> {
+        let (queue, tag) =
+            (format!("{TIMER}{}", row.name), copy_of.map(|job| format!("{job:x}")).unwrap_or_default());
+        let due = since_1970(due).saturating_add(1); // rounded up, so that it is never early and never 0
+        let mut receipt = self.append(vec![QueueRow { queue, tag: tag.clone(), due, ..row }], by).await?;
+        // The job is stored, so a failed lookup must not fail the call.
+        if copy_of.is_some()
+            && let Ok(copies) = self.read(RowQuery::Tagged { tag: &tag, skip: 0 }, PAGE_MAX, by).await
+        {
+            receipt.duplicate |= copies.iter().any(|copy| copy.number < receipt.sequence && is_ahead(copy));
+        }
+        Ok(receipt)
+    }
+
+    pub(in crate::in_process) async fn delayed(
+        &self,
+        after: u64,
+        limit: usize,
+        by: Instant,
+    ) -> Result<DelayedPage, TransportError> {
+        let limit = limit.clamp(1, PAGE_MAX);
+        let page = self.read(RowQuery::Stored { is_delayed: true, after }, limit, by).await?;
+        let commands = page.iter().filter(|row| is_ahead(row)).filter_map(command).collect();
+        Ok(DelayedPage::new(commands, continues_after(&page, limit)))
+    }
+
+    pub(in crate::in_process) async fn cancel(
+        &self,
+        id: Uuid,
+        with_copies: bool,
+        by: Instant,
+    ) -> Result<Cancellation, TransportError> {
+        let found = self.read(RowQuery::Id(id), PAGE_MAX, by).await?;
+        let Some(job) = found.into_iter().find(is_ahead) else { return Ok(Cancellation::Missed) };
+        let mut copies = if with_copies && !job.tag.is_empty() {
+            self.read(RowQuery::Tagged { tag: &job.tag, skip: 0 }, PAGE_MAX, by).await?
+        } else {
+            vec![job.clone()]
+        };
+        let is_whole = copies.len() == 1 || continues_after(&copies, PAGE_MAX).is_none();
+        let has_due_copy = !copies.iter().all(is_ahead);
+        copies.retain(is_ahead);
+        let removed = self.remove(&copies.iter().map(|copy| copy.number).collect::<Vec<_>>(), by).await?;
+        // A reader may have taken a copy that became due during the removal. If none has, it must still run.
+        if let Some(late) = copies.into_iter().find(|copy| removed.contains(&copy.number) && !is_ahead(copy))
+        {
+            return self.append(vec![late], by).await.map(|_| Cancellation::Missed);
+        }
+        let is_cancelled = is_whole && !has_due_copy && removed.contains(&job.number);
+        Ok(if is_cancelled {
+            Cancellation::Removed(command(&job).map(Box::new))
+        } else {
+            Cancellation::Missed
+        })
+    }
+}
+
+fn is_ahead(row: &QueueRow) -> bool {
+    row.due > unix_ms()
+}
+
+fn command(row: &QueueRow) -> Option<DelayedCommand> {
+    let message = message_of(row.id, &row.message).ok()?;
+    Some(DelayedCommand::new(row.number, message.name, message.envelope, time(row.due)))
+}

@@ -1,0 +1,302 @@
+//! Hands the rows of one queue to its consumer, and deletes those that are settled.
+//!
+//! One process at a time reads a queue, under a lease, so a row needs no write when it is taken. The lease only keeps order and
+//! saves work. Claims make each message complete once, even if two processes have it.
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use futures_util::future::OptionFuture;
+use tokio::{
+    sync::Notify,
+    task::{JoinError, JoinSet},
+    time::{Instant, sleep, sleep_until, timeout},
+};
+use tracing::{debug, error, warn};
+use uuid::Uuid;
+
+use super::{
+    DurableBus,
+    rows::{GROUP, JOB, REPLAY, TIMER, continues_after, incoming, letter_of, message_of},
+};
+use crate::{
+    BoxError,
+    backend::{
+        dead_letter::Replay,
+        projection::LOCAL_EPOCH,
+        queue::{PAGE_MAX, QueueRow, RowQuery},
+        store::{Claim, ClaimHolder, ClaimKey, Claimed},
+        transport::{Consume, ConsumeSpec, InFlightWindow, Position, Settled, Subscription, TransportError},
+    },
+    base::clock::unix_ms,
+    in_process::{consumer::begin, dead_letters::KEEP, member::BusMembership},
+};
+
+/// The interval at which a node looks for rows that became due, or that another process has stored or left.
+const POLL_EVERY: Duration = Duration::from_millis(500);
+/// A reader times the delayed jobs that are due within this. It leaves later ones to the poll.
+pub(super) const LOOK_AHEAD_MS: u64 = 1000;
+/// The shortest wait for a delayed job, so that those which are due together are read together.
+const TIMER_STEP_MS: u64 = 20;
+/// The pause after a failed call, and before a message that was handed back is read again.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+struct QueueReader {
+    bus: Arc<DurableBus>,
+    membership: Arc<BusMembership>,
+    consume: Arc<dyn Consume>,
+    queue: String,
+    /// Rows with other wire names stay for a node that handles them. Empty matches all.
+    names: Vec<&'static str>,
+    in_flight_max: usize,
+    window: Option<InFlightWindow>,
+    /// Each returns its row's number, and `true` if the row is settled.
+    running: JoinSet<(u64, bool)>,
+    /// The rows that are running, unreadable, or settled and not deleted yet.
+    taken: BTreeSet<u64>,
+    settled: Vec<u64>,
+    /// `None` if the queue had nothing more to take.
+    read_at: Option<Instant>,
+    /// The lease, and when to renew it.
+    lease: Option<(ClaimHolder, Instant)>,
+}
+
+impl DurableBus {
+    /// Starts the readers of a subscription. Handlers without a group have only their replays in the table.
+    pub(in crate::in_process) fn consume(
+        self: &Arc<Self>,
+        membership: &Arc<BusMembership>,
+        spec: &ConsumeSpec,
+        consume: &Arc<dyn Consume>,
+    ) {
+        let replays = format!("{REPLAY}{}", spec.subscription.target(&membership.identity.node));
+        let queues = match &spec.subscription {
+            Subscription::View => return,
+            Subscription::Node => vec![(replays, Vec::new())],
+            Subscription::Group(group) => {
+                self.add_group(group, &spec.names);
+                vec![(replays, Vec::new()), (format!("{GROUP}{group}"), spec.names.clone())]
+            }
+            Subscription::Jobs => {
+                let of = |name| [JOB, TIMER].map(|kind| (format!("{kind}{name}"), vec![name]));
+                spec.names.iter().copied().flat_map(of).chain([(replays, spec.names.clone())]).collect()
+            }
+        };
+        let mut readers = self.readers.lock();
+        if readers.is_empty() {
+            self.spawn(self.clone().poll(membership.clone()));
+        }
+        for (queue, names) in queues {
+            let reader = QueueReader {
+                bus: self.clone(),
+                membership: membership.clone(),
+                consume: consume.clone(),
+                queue: queue.clone(),
+                names,
+                in_flight_max: spec.in_flight_max.max(1),
+                window: consume.window(),
+                running: JoinSet::new(),
+                taken: BTreeSet::new(),
+                settled: Vec::new(),
+                read_at: None,
+                lease: None,
+            };
+            self.spawn(reader.run(readers.entry(queue).or_default().clone()));
+        }
+        self.poll_now.notify_one();
+    }
+
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let alive = self.tasks.enter();
+        tokio::spawn(async move {
+            task.await;
+            drop(alive);
+        });
+    }
+
+    /// Wakes the readers whose queues have work. One statement serves all of them.
+    async fn poll(self: Arc<Self>, membership: Arc<BusMembership>) {
+        let polling = async {
+            loop {
+                let heads = self.settings.store.heads(&self.scope).await;
+                let heads = heads.inspect_err(|error| debug!(%error, "failed to look for waiting work"));
+                for (queue, _) in heads.iter().flatten().filter(|(_, due)| *due <= unix_ms() + LOOK_AHEAD_MS)
+                {
+                    self.readers.lock().get(queue).inspect(|reader| reader.notify_one());
+                }
+                let _ = timeout(POLL_EVERY, self.poll_now.notified()).await; // either ends the pause
+            }
+        };
+        tokio::select! {
+            () = membership.left() => self.readers.lock().clear(),
+            () = polling => {}
+        }
+    }
+}
+
+impl QueueReader {
+    async fn run(mut self, wake: Arc<Notify>) {
+        let membership = self.membership.clone();
+        tokio::select! {
+            biased;
+            () = membership.left() => {}
+            () = self.read_on(&wake) => {}
+        }
+        while let Some(ended) = self.running.join_next().await {
+            self.note(ended);
+        }
+        let left =
+            if let Err(error) = self.delete_settled().await { Err(error) } else { self.release().await };
+        if let Err(error) = left {
+            debug!(queue = self.queue, %error, "failed to leave a queue in order; its lease will expire");
+        }
+    }
+
+    async fn read_on(&mut self, wake: &Notify) {
+        loop {
+            let (extra, window) = (self.extra(), self.window.clone());
+            let renew_at = self.lease.map(|(_, at)| at);
+            let next = self.read_at.filter(|_| self.room() > 0).into_iter().chain(renew_at).min();
+            let widened = OptionFuture::from(window.as_ref().map(|window| window.wider_than(extra)));
+            // Even a timer that is due waits for the next millisecond.
+            if next.is_none_or(|at| at > Instant::now()) {
+                tokio::select! {
+                    Some(ended) = self.running.join_next() => self.note(ended),
+                    () = wake.notified() => self.read_at = Some(Instant::now()),
+                    Some(()) = OptionFuture::from(next.map(sleep_until)) => {}
+                    Some(()) = widened => {}
+                }
+            }
+            while let Err(error) = self.step().await {
+                if let Some(calls) = self.bus.failures.count() {
+                    warn!(queue = self.queue, calls, %error, "failed to use a queue in the database; retrying");
+                }
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    async fn step(&mut self) -> Result<(), BoxError> {
+        while let Some(ended) = self.running.try_join_next() {
+            self.note(ended);
+        }
+        self.delete_settled().await?;
+        if let Some((holder, _)) = self.lease.filter(|(_, renew_at)| *renew_at <= Instant::now()) {
+            if self.running.is_empty() && self.read_at.is_none() {
+                return self.release().await;
+            }
+            let settings = &self.bus.settings;
+            let is_held = settings.claims.renew(&self.key(), holder, settings.lease).await?;
+            self.lease = is_held.then(|| (holder, Instant::now() + settings.lease / 3));
+        }
+        if self.read_at.is_some_and(|at| at <= Instant::now()) && self.room() > 0 {
+            self.read_at = self.read().await?;
+        }
+        self.delete_settled().await // the dead letters of the replays that it has just taken
+    }
+
+    /// Hands over the next rows, and returns when to read again.
+    async fn read(&mut self) -> Result<Option<Instant>, BoxError> {
+        let has_jobs = self.queue.starts_with(JOB) || self.queue.starts_with(TIMER);
+        let wanted = self.names.first().filter(|_| has_jobs).and_then(|name| self.consume.job_room(name));
+        let limit = self.room().min(PAGE_MAX).min(wanted.unwrap_or(usize::MAX));
+        if limit == 0 {
+            return Ok(None); // the poll asks again
+        }
+        // The time is taken first, so that a job which was cancelled before it was due is not among the rows.
+        let (now, except) = (unix_ms(), Vec::from_iter(self.taken.iter().copied()));
+        let (queue, names, until) = (&*self.queue, &*self.names, now + LOOK_AHEAD_MS);
+        let query = RowQuery::Due { queue, names, except: &except, until, after: 0 };
+        let page = self.bus.settings.store.read(&self.bus.scope, query, limit).await?;
+        if self.lease.is_none() && page.first().is_some_and(|row| row.due <= now) {
+            // The page is read again, because the previous holder may have settled some of it.
+            return Ok(self.take_lease().await?.then(Instant::now));
+        }
+        for row in &page {
+            if row.due > now {
+                let wait = row.due.saturating_sub(unix_ms()).max(TIMER_STEP_MS);
+                return Ok(Some(Instant::now() + Duration::from_millis(wait)));
+            }
+            self.taken.insert(row.number);
+            if let Err(error) = self.hand_over(row) {
+                error!(queue = self.queue, number = row.number, %error, "skipping an unreadable row; it stays in the table");
+            }
+        }
+        Ok(continues_after(&page, limit).map(|_| Instant::now()))
+    }
+
+    fn hand_over(&mut self, row: &QueueRow) -> Result<(), TransportError> {
+        let (consume, number) = (&self.consume, row.number);
+        let settling = if self.queue.starts_with(REPLAY) {
+            let (letter, order) = letter_of(row)?;
+            self.settled.push(order.letter);
+            let (handler, holds, skip) = (letter.handler, letter.holds, order.skip);
+            let replay = Replay { handler, number: letter.replays + 1, keep: KEEP, holds, skip };
+            begin(&|| consume.replay(letter.message.clone(), replay.clone()))
+        } else {
+            let position = Some(Position { epoch: LOCAL_EPOCH, sequence: number });
+            let message =
+                incoming(row, message_of(row.id, &row.message)?, position, Some(row.stored.max(row.due)));
+            begin(&|| consume.consume(message.clone()))
+        };
+        let (membership, underway) =
+            (self.membership.clone(), [self.membership.in_hand.enter(), self.bus.in_flight.enter()]);
+        self.running.spawn(async move {
+            let settled = membership.unless_cut(settling).await.inspect(|settled| membership.count(*settled));
+            drop(underway);
+            if settled == Some(Settled::HandBack) {
+                let _ = timeout(RETRY_PAUSE, membership.left()).await; // either ends the pause
+            }
+            (number, settled == Some(Settled::Done))
+        });
+        Ok(())
+    }
+
+    fn note(&mut self, ended: Result<(u64, bool), JoinError>) {
+        match ended {
+            Ok((number, true)) => self.settled.push(number),
+            Ok((number, false)) => {
+                self.taken.remove(&number);
+                self.read_at = Some(Instant::now());
+            }
+            Err(_) => {} // the runtime is shutting down
+        }
+    }
+
+    /// It does not wait for the disk, because a row that comes back finds its claim completed.
+    async fn delete_settled(&mut self) -> Result<(), BoxError> {
+        if !self.settled.is_empty() {
+            self.bus.settings.store.remove(&self.bus.scope, &self.settled, false).await?;
+            for number in self.settled.drain(..) {
+                self.taken.remove(&number);
+            }
+        }
+        Ok(())
+    }
+
+    fn extra(&self) -> usize {
+        self.window.as_ref().map_or(0, InFlightWindow::extra)
+    }
+
+    fn room(&self) -> usize {
+        self.in_flight_max.saturating_add(self.extra()).saturating_sub(self.running.len())
+    }
+
+    fn key(&self) -> ClaimKey {
+        ClaimKey { scope: format!("{}:@queue", self.bus.scope), key: self.queue.clone() }
+    }
+
+    async fn take_lease(&mut self) -> Result<bool, BoxError> {
+        let (settings, owner) = (&self.bus.settings, Uuid::now_v7());
+        let claim = Claim { owner, message_id: Uuid::nil(), fingerprint: 0, lease: settings.lease };
+        if let Claimed::Owned { fence, .. } = settings.claims.claim(&self.key(), claim).await? {
+            self.lease = Some((ClaimHolder { owner, fence }, Instant::now() + settings.lease / 3));
+        }
+        Ok(self.lease.is_some())
+    }
+
+    async fn release(&mut self) -> Result<(), BoxError> {
+        if let Some((holder, _)) = self.lease.take() {
+            self.bus.settings.claims.release(&self.key(), holder, Duration::ZERO).await?;
+        }
+        Ok(())
+    }
+}
