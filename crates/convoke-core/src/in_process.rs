@@ -24,7 +24,10 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use futures_util::{FutureExt, future::join_all};
+use futures_util::{
+    FutureExt,
+    future::{join, join_all},
+};
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
@@ -448,14 +451,27 @@ impl Transport for InProcess {
             let report = self.bus.leave(&membership, deadline).await;
             if let Some(table) = self.table() {
                 // A row that stays is delivered again, and finds its claim completed.
-                let _ = timeout_at(deadline.max(Instant::now() + LAST_DELETE_MIN), table.tasks.rest()).await;
+                let _ = timeout_at(
+                    deadline.max(Instant::now() + LAST_DELETE_MIN),
+                    join(table.tasks.rest(), table.write_deferred()),
+                )
+                .await;
             }
             report
         })
     }
 
-    fn close(&self, _: Instant) -> BoxFuture<'_, ()> {
-        Box::pin(async {})
+    fn close(&self, by: Instant) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            // Local calls outlast `leave`.
+            if let Some(table) = self.table()
+                && !matches!(timeout_at(by, table.write_deferred()).await, Ok(Ok(())))
+            {
+                tracing::warn!(
+                    "failed to store what handlers enqueued or published during their transactions"
+                );
+            }
+        })
     }
 
     fn abandon(&self) {

@@ -17,6 +17,8 @@ pub trait QueueStore: Send + Sync + 'static {
     /// Stores all rows or none, durably, and returns the IDs and numbers of the new ones. Numbers increase in the order of the
     /// rows. A queue ignores an ID that it holds. `Unavailable` means that nothing was stored.
     fn append<'a>(&'a self, scope: &'a str, rows: &'a [QueueRow]) -> QueueCall<'a, Vec<(Uuid, u64)>>;
+    /// Returns `true` if a handler in the current task holds the only writer, so that a write would wait for its caller.
+    fn is_held_by_caller(&self) -> bool;
     /// Returns up to `limit` rows.
     fn read<'a>(&'a self, scope: &'a str, query: RowQuery<'a>, limit: usize) -> QueueCall<'a, Vec<QueueRow>>;
     /// Deletes rows, and returns the numbers of those that existed. Unless `is_synced`, a power loss may bring them back.

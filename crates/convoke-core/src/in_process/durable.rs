@@ -1,6 +1,7 @@
 //! The part of the bus that lives in the service's database: jobs, the events of groups, dead letters and parked messages.
 //!
 //! A row is stored before its call returns, and deleted when it is settled. Memory holds only the rows that are in flight.
+mod deferred;
 mod delayed;
 mod forward;
 mod letters;
@@ -34,6 +35,7 @@ use crate::{
     config::Config,
     message::{codec::Codec, payload::Payload},
 };
+use deferred::DeferredWrites;
 pub(super) use letters::TableLetters;
 use rows::{GROUP, JOB, TIMER, message_row, time};
 pub(crate) use startup::prepare_waiting_work;
@@ -66,6 +68,8 @@ pub(super) struct DurableBus {
     service: String,
     scope: String,
     writer: RowWriter,
+    deferred: Mutex<DeferredWrites>,
+    deferred_turn: tokio::sync::Mutex<()>,
     /// The queues of this node's groups, by wire name.
     groups: Mutex<HashMap<&'static str, BTreeSet<String>>>,
     /// Wakes the reader of each queue that this node reads.
@@ -93,6 +97,8 @@ impl DurableBus {
                 settings,
                 service: node.service.clone(),
                 scope,
+                deferred: Mutex::default(),
+                deferred_turn: tokio::sync::Mutex::default(),
                 groups: Mutex::default(),
                 readers: Mutex::default(),
                 poll_now: Notify::new(),
@@ -152,6 +158,10 @@ impl DurableBus {
 
     /// Stores rows that have one ID, and wakes their readers.
     async fn append(&self, rows: Vec<QueueRow>, by: Instant) -> Result<Receipt, TransportError> {
+        if self.settings.store.is_held_by_caller() {
+            return self.defer(rows);
+        }
+        within(by, self.write_deferred()).await?;
         let soon = rows.iter().filter(|row| row.due <= unix_ms() + reader::LOOK_AHEAD_MS);
         let readers: Vec<_> = soon.filter_map(|row| self.readers.lock().get(&row.queue).cloned()).collect();
         let number = within(by, self.writer.write(rows)).await?;
@@ -165,7 +175,9 @@ impl DurableBus {
         limit: usize,
         by: Instant,
     ) -> Result<Vec<QueueRow>, TransportError> {
-        within(by, self.settings.store.read(&self.scope, query, limit)).await
+        let mut found = within(by, self.settings.store.read(&self.scope, query, limit)).await?;
+        self.deferred.lock().apply_to(&mut found, query);
+        Ok(found)
     }
 
     async fn remove(&self, numbers: &[u64], by: Instant) -> Result<Vec<u64>, TransportError> {

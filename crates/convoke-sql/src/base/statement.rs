@@ -14,6 +14,8 @@ pub struct Dialect {
     pub(crate) bytes: &'static str,
     /// The type of a primary key that the database assigns in increasing order, and never uses again.
     pub(crate) serial: &'static str,
+    /// Follows the creation of `convoke_queue`.
+    pub(crate) pad_queue: &'static str,
     /// The elements of `$3`, a list of numbers as JSON.
     pub(crate) numbers: &'static str,
     /// Takes a lock, so that two nodes do not create the tables at once.
@@ -72,6 +74,7 @@ impl Statement {
                 ("{now}", dialect.now),
                 ("{bytes}", dialect.bytes),
                 ("{serial}", dialect.serial),
+                ("{pad_queue}", dialect.pad_queue),
                 ("{schema_lock}", dialect.schema_lock),
                 ("{skip_locked}", dialect.skip_locked),
                 ("{packed_rows}", dialect.packed_rows),

@@ -106,7 +106,7 @@ impl<D: SqlDatabase> OutboxStore for Stores<D> {
     }
 
     fn queues(&self) -> Option<Arc<dyn QueueStore>> {
-        Some(Arc::new(SqlQueues(Arc::clone(&self.inner.lanes))))
+        Some(Arc::new(SqlQueues(Arc::clone(&self.inner.lanes), Arc::clone(&self.inner.transactions))))
     }
 }
 

@@ -19,6 +19,7 @@ use crate::{
     },
     database::{Durability, SqlDatabase, SqlValue, StoredRow, within},
     pool::{Lanes, lane::Access},
+    transaction::Transactions,
 };
 
 /// The longest wait for a connection. It is shorter than a caller's default timeout, so that the caller learns why it failed.
@@ -35,6 +36,11 @@ static APPEND: Statement = Statement::new(
 );
 static REMOVE: Statement = Statement::new(
     "DELETE FROM convoke_queue WHERE scope || '' = $1 AND number IN (SELECT CAST(value AS BIGINT) FROM {names})
+    RETURNING number",
+);
+/// Postgres may join a subquery with all rows if its statistics are those of an empty table. It looks an array up.
+static REMOVE_BY_ARRAY: Statement = Statement::new(
+    "DELETE FROM convoke_queue WHERE scope || '' = $1 AND number = ANY(ARRAY(SELECT CAST(value AS BIGINT) FROM {names}))
     RETURNING number",
 );
 /// Jumps from one queue to the next in the index.
@@ -80,7 +86,7 @@ static TAGGED: Statement = page!("scope || '' = $1 AND tag = $2 AND tag <> ''", 
 static BY_ID: Statement = page!("scope || '' = $1 AND id = $2", "number + 0");
 static BY_NUMBER: Statement = page!("scope || '' = $1 AND number = $2", "number");
 
-pub(super) struct SqlQueues<D: SqlDatabase>(pub(super) Arc<Lanes<D>>);
+pub(super) struct SqlQueues<D: SqlDatabase>(pub(super) Arc<Lanes<D>>, pub(super) Arc<Transactions<D>>);
 
 impl<D: SqlDatabase> SqlQueues<D> {
     async fn rows(
@@ -130,6 +136,10 @@ impl<D: SqlDatabase> QueueStore for SqlQueues<D> {
         })
     }
 
+    fn is_held_by_caller(&self) -> bool {
+        self.1.is_held_by_current_task()
+    }
+
     fn read<'a>(&'a self, scope: &'a str, query: RowQuery<'a>, limit: usize) -> QueueCall<'a, Vec<QueueRow>> {
         Box::pin(async move {
             let (lists, mut more) = (&mut [String::new(), String::new()], Vec::new());
@@ -160,7 +170,8 @@ impl<D: SqlDatabase> QueueStore for SqlQueues<D> {
             let (lanes, numbers) = (&self.0, json!(numbers).to_string());
             let durability = if is_synced { Durability::Synced } else { Durability::Async };
             let values = [SqlValue::Text(scope), SqlValue::Text(&numbers)];
-            let removed = lanes.write_in(&lanes.statements, durability, &REMOVE, &values).await;
+            let statement = if D::DIALECT.has_lateral { &REMOVE_BY_ARRAY } else { &REMOVE };
+            let removed = lanes.write_in(&lanes.statements, durability, statement, &values).await;
             Ok(removed.map_err(failure::<D>)?.iter().map(|row| row.count(0)).collect())
         })
     }

@@ -279,6 +279,34 @@ async fn another_process_of_the_service_takes_over_and_another_service_does_not(
     .await;
 }
 
+#[derive(Debug, Clone, Serialize, Deserialize, Command)]
+#[command(name = "alone.replace.v1", reply = bool)]
+struct Replace(uuid::Uuid);
+
+#[handler]
+async fn replace(Replace(job): Replace, cx: &Context, _tx: AnyTx) -> Outcome<Replace> {
+    let mediator = cx.mediator();
+    let revoked = mediator.enqueue(Work(2)).after(HOUR).await?;
+    mediator.enqueue(Work(0)).await?;
+    mediator.publish(Moved { key: "a".into(), number: 1 }).await?;
+    cx.publish(Moved { key: "a".into(), number: 2 });
+    Ok(mediator.cancel(job).await? && mediator.cancel(revoked.id).await? && !mediator.cancel(job).await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_handler_with_a_transaction_enqueues_publishes_and_cancels_directly() {
+    on_both(async |shop| {
+        let world = World::open();
+        let node = ready(shop.app("shop", &world).function(replace)).await;
+        let job = node.mediator().enqueue(Work(1)).after(HOUR).await.unwrap();
+        assert!(node.mediator().send(Replace(job.id)).timeout(PATIENCE).await.unwrap());
+        world.has_followed(1..3).await;
+        shop.has_done_once(1).await;
+        shop.counts(WAITING, 0).await;
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backlog_stays_in_the_table_and_counts() {
     let (shop, stuck) = (Shop::sqlite().await, World::default());

@@ -7,6 +7,7 @@ use uuid::Uuid;
 use super::{
     DurableBus,
     rows::{TIMER, continues_after, message_of, since_1970, time},
+    within,
 };
 use crate::{
     backend::{
@@ -28,12 +29,14 @@ impl DurableBus {
         let (queue, tag) =
             (format!("{TIMER}{}", row.name), copy_of.map(|job| format!("{job:x}")).unwrap_or_default());
         let due = since_1970(due).saturating_add(1); // rounded up, so that it is never early and never 0
+        let id = row.id;
         let mut receipt = self.append(vec![QueueRow { queue, tag: tag.clone(), due, ..row }], by).await?;
         // The job is stored, so a failed lookup must not fail the call.
         if copy_of.is_some()
             && let Ok(copies) = self.read(RowQuery::Tagged { tag: &tag, skip: 0 }, PAGE_MAX, by).await
         {
-            receipt.duplicate |= copies.iter().any(|copy| copy.number < receipt.sequence && is_ahead(copy));
+            receipt.duplicate |=
+                copies.iter().any(|copy| copy.id != id && copy.number < receipt.sequence && is_ahead(copy));
         }
         Ok(receipt)
     }
@@ -56,6 +59,10 @@ impl DurableBus {
         with_copies: bool,
         by: Instant,
     ) -> Result<Cancellation, TransportError> {
+        let is_deferred = self.settings.store.is_held_by_caller();
+        if !is_deferred {
+            within(by, self.write_deferred()).await?;
+        }
         let found = self.read(RowQuery::Id(id), PAGE_MAX, by).await?;
         let Some(job) = found.into_iter().find(is_ahead) else { return Ok(Cancellation::Missed) };
         let mut copies = if with_copies && !job.tag.is_empty() {
@@ -64,16 +71,23 @@ impl DurableBus {
             vec![job.clone()]
         };
         let is_whole = copies.len() == 1 || continues_after(&copies, PAGE_MAX).is_none();
-        let has_due_copy = !copies.iter().all(is_ahead);
+        let is_whole = is_whole && copies.iter().all(is_ahead);
         copies.retain(is_ahead);
-        let removed = self.remove(&copies.iter().map(|copy| copy.number).collect::<Vec<_>>(), by).await?;
-        // A reader may have taken a copy that became due during the removal. If none has, it must still run.
-        if let Some(late) = copies.into_iter().find(|copy| removed.contains(&copy.number) && !is_ahead(copy))
-        {
-            return self.append(vec![late], by).await.map(|_| Cancellation::Missed);
-        }
-        let is_cancelled = is_whole && !has_due_copy && removed.contains(&job.number);
-        Ok(if is_cancelled {
+        let is_removed = if is_deferred {
+            self.deferred.lock().cancelled.extend(copies.iter().map(|copy| copy.id));
+            self.poll_now.notify_one();
+            true
+        } else {
+            let removed = self.remove(&copies.iter().map(|copy| copy.number).collect::<Vec<_>>(), by).await?;
+            // A reader may have taken a copy that became due during the removal. If none has, it must still run.
+            if let Some(late) =
+                copies.into_iter().find(|copy| removed.contains(&copy.number) && !is_ahead(copy))
+            {
+                return self.append(vec![late], by).await.map(|_| Cancellation::Missed);
+            }
+            removed.contains(&job.number)
+        };
+        Ok(if is_whole && is_removed {
             Cancellation::Removed(command(&job).map(Box::new))
         } else {
             Cancellation::Missed

@@ -4,7 +4,7 @@
 //! saves work. Claims make each message complete once, even if two processes have it.
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use futures_util::future::OptionFuture;
+use futures_util::{TryFutureExt as _, future::OptionFuture};
 use tokio::{
     sync::Notify,
     task::{JoinError, JoinSet},
@@ -116,7 +116,7 @@ impl DurableBus {
     async fn poll(self: Arc<Self>, membership: Arc<BusMembership>) {
         let polling = async {
             loop {
-                let heads = self.settings.store.heads(&self.scope).await;
+                let heads = self.write_deferred().and_then(|()| self.settings.store.heads(&self.scope)).await;
                 let heads = heads.inspect_err(|error| debug!(%error, "failed to look for waiting work"));
                 for (queue, _) in heads.iter().flatten().filter(|(_, due)| *due <= unix_ms() + LOOK_AHEAD_MS)
                 {
@@ -203,6 +203,7 @@ impl QueueReader {
         }
         // The time is taken first, so that a job which was cancelled before it was due is not among the rows.
         let (now, except) = (unix_ms(), Vec::from_iter(self.taken.iter().copied()));
+        let cancelled = self.bus.deferred.lock().cancelled.clone();
         let (queue, names, until) = (&*self.queue, &*self.names, now + LOOK_AHEAD_MS);
         let query = RowQuery::Due { queue, names, except: &except, until, after: 0 };
         let page = self.bus.settings.store.read(&self.bus.scope, query, limit).await?;
@@ -210,7 +211,7 @@ impl QueueReader {
             // The page is read again, because the previous holder may have settled some of it.
             return Ok(self.take_lease().await?.then(Instant::now));
         }
-        for row in &page {
+        for row in page.iter().filter(|row| !cancelled.contains(&row.id)) {
             if row.due > now {
                 let wait = row.due.saturating_sub(unix_ms()).max(TIMER_STEP_MS);
                 return Ok(Some(Instant::now() + Duration::from_millis(wait)));

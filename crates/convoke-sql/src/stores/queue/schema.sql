@@ -19,3 +19,4 @@ CREATE INDEX IF NOT EXISTS convoke_queue_due ON convoke_queue (scope, queue, due
 CREATE INDEX IF NOT EXISTS convoke_queue_at_once ON convoke_queue (scope, number) WHERE due = 0;
 CREATE INDEX IF NOT EXISTS convoke_queue_delayed ON convoke_queue (scope, number) WHERE due > 0;
 CREATE INDEX IF NOT EXISTS convoke_queue_tagged ON convoke_queue (tag, number) WHERE tag <> '';
+{pad_queue}
