@@ -13,6 +13,8 @@ pub mod outbox;
 pub mod pairing;
 pub(crate) mod parking;
 pub mod projection;
+#[doc(hidden)]
+pub mod queue;
 pub(crate) mod report;
 pub mod store;
 pub(crate) mod stores;

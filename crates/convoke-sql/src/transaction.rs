@@ -7,7 +7,7 @@ use std::{
     fmt,
     ops::{Deref, DerefMut},
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -18,7 +18,10 @@ use convoke_core::{
     BoxFuture, Context,
     backend::{outbox::Writes, store::StoreError, sync::Mutex},
 };
-use tokio::time::{Instant, timeout_at};
+use tokio::{
+    task,
+    time::{Instant, timeout_at},
+};
 
 use crate::{
     base::error::{code_of, describe, ends_connection, is_outage, is_stale_statement, store_error},
@@ -72,6 +75,8 @@ pub(crate) struct Transactions<D: SqlDatabase> {
     pub(crate) handler_turns: HandlerTurns,
     pub(crate) shared: SharedTransactions<D>,
     watched_handlers: WatchedHandlers,
+    /// The newest transaction of a handler and its task, if the database has one writer.
+    newest: Mutex<(Option<task::Id>, Weak<HandlerTransaction<D>>)>,
 }
 
 /// Carries a transaction from the handler to the commit.
@@ -214,7 +219,16 @@ impl<D: SqlDatabase> Transactions<D> {
             handler_turns: HandlerTurns::new(lanes.handlers.size()),
             shared: SharedTransactions::new(lanes.config.share_commits),
             watched_handlers: WatchedHandlers::default(),
+            newest: Mutex::default(),
         }
+    }
+
+    /// Returns `true` if a handler in the current task holds the database's only writer.
+    pub(crate) fn is_held_by_current_task(&self) -> bool {
+        let newest = D::ONE_WRITER.then(|| self.newest.lock().clone());
+        newest.is_some_and(|(owner, newest)| {
+            owner == task::try_id() && newest.upgrade().is_some_and(|one| one.is_open())
+        })
     }
 
     /// Begins the running handler's transaction, or borrows that of its projection's batch.
@@ -236,6 +250,9 @@ impl<D: SqlDatabase> Transactions<D> {
             is_lent: false,
         });
         cx.commit_with(Arc::clone(&handed_over))?;
+        if D::ONE_WRITER {
+            *self.newest.lock() = (task::try_id(), Arc::downgrade(&handed_over));
+        }
         cx.watch_transaction(Arc::downgrade(&handed_over) as _);
         cx.recognize_outages(is_outage);
         cx.recognize_stale_statements(Arc::downgrade(&handed_over) as _);

@@ -24,7 +24,7 @@ use crate::{
     base::log_limit::OutageLines,
     config::Config,
     handler::{OnDead, behavior::Wrap, description::Description, registry::RegisteredHandler},
-    in_process::InProcessStores,
+    in_process::{InProcessStores, prepare_waiting_work},
     message::{MessageKind, start_error::Error},
     runtime::{
         claim::Leases,
@@ -260,6 +260,8 @@ async fn prepare_stores(
         None => JoinSet::new(),
     };
     preparation.await?;
+    let has_commands = inner.endpoints.values().any(|endpoint| endpoint.info.kind == MessageKind::Command);
+    prepare_waiting_work(inner, plan, has_commands, &mut pairing).await?;
     inner.pauses.start(inner, &mut pairing).await;
     Ok(pairing)
 }

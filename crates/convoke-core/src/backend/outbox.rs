@@ -13,6 +13,7 @@ use uuid::Uuid;
 
 use super::{
     projection::ProjectionStore,
+    queue::QueueStore,
     store::{ClaimHolder, ClaimKey, StoreError, StoredOutcome},
     transport::PARTITION_UNKEYED,
 };
@@ -136,6 +137,12 @@ pub trait OutboxStore: Send + Sync + 'static {
     /// Returns the store of projections, or `None` if this store cannot commit an application's rows with a position. It does
     /// no I/O. If your store wraps another one, forward this method too.
     fn projections(&self) -> Option<Arc<dyn ProjectionStore>> {
+        None
+    }
+    /// Returns the table in which a service without a broker keeps its waiting work. It does no I/O. If your store wraps another
+    /// one, forward this method too.
+    #[doc(hidden)]
+    fn queues(&self) -> Option<Arc<dyn QueueStore>> {
         None
     }
 }

@@ -71,6 +71,8 @@ impl SqlDatabase for Postgres {
         index: 0,
         now: "(date_part('epoch', clock_timestamp()) * 1000)::bigint",
         bytes: "BYTEA",
+        serial: "BIGINT GENERATED ALWAYS AS IDENTITY PRIMARY KEY",
+        pad_queue: include_str!("pad_queue.sql"),
         numbers: "SELECT value::bigint FROM json_array_elements_text($3::json)",
         schema_lock: "SELECT pg_advisory_xact_lock(7306934801);",
         plain_isolation: "SET TRANSACTION ISOLATION LEVEL read committed;",

@@ -23,6 +23,8 @@ impl SqlDatabase for Sqlite {
         index: 1,
         now: "CAST(unixepoch('subsec') * 1000 AS INTEGER)",
         bytes: "BLOB",
+        serial: "INTEGER PRIMARY KEY AUTOINCREMENT",
+        pad_queue: "",
         numbers: "SELECT value FROM json_each($3)",
         schema_lock: "",
         plain_isolation: "",

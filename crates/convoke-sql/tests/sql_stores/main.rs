@@ -8,6 +8,7 @@ mod order;
 mod pooler;
 mod projections;
 mod promises;
+mod queues;
 mod schema_steps;
 mod slowness;
 mod support;

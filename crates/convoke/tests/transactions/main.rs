@@ -25,6 +25,7 @@ mod skipped_time;
 mod sql;
 mod test_app;
 mod versions;
+mod without_nats;
 
 use convoke::{Command, Event, Rejection};
 use serde::{Deserialize, Serialize};

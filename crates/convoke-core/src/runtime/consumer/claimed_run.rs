@@ -187,6 +187,10 @@ impl<'a> ClaimedRun<'a> {
         // A store in the process would lose the records at the restart that they are for.
         let outlasts_stream = self.in_group && node.stores.idempotency.is_shared();
         let in_stream = if outlasts_stream { node.transport.event_retention() } else { None };
-        node.config.retention.max(self.work.arrived.replayable_for()).max(in_stream.unwrap_or_default())
+        let in_table = || node.transport.in_process().filter(|_| self.in_group)?.group_retention();
+        node.config
+            .retention
+            .max(self.work.arrived.replayable_for())
+            .max(in_stream.or_else(in_table).unwrap_or_default())
     }
 }

@@ -49,7 +49,7 @@ async fn the_backlog_of_one_handler_delays_another_by_one_round() {
     for number in 0..200 {
         shop.node.mediator().enqueue(Order { number, first: String::new(), millis: 200 }).await.unwrap();
     }
-    database.has(200, "convoke_claims").await;
+    database.has(200, "convoke_claims WHERE scope NOT LIKE '%@queue'").await;
     let before = database.count("orders").await;
     shop.node.mediator().enqueue(Note(1)).await.unwrap();
     database.has(1, "seen").await;
@@ -77,7 +77,8 @@ async fn a_commit_that_waits_for_a_slot_keeps_its_transaction_and_its_lease() {
     let mut lock = database.admin.begin().await.unwrap();
     raw_sql("SELECT FROM convoke_slots FOR UPDATE").execute(&mut *lock).await.unwrap();
     shop.node.mediator().enqueue(Order { number: 1, ..Order::default() }).await.unwrap();
-    let renewed = "convoke_claims WHERE state = 0 AND lease_until > fence / 1000 + 6000";
+    let renewed =
+        "convoke_claims WHERE state = 0 AND lease_until > fence / 1000 + 6000 AND scope NOT LIKE '%@queue'";
     database.has(1, renewed).await;
     lock.rollback().await.unwrap();
     database.has(2, "orders").await;
@@ -144,7 +145,7 @@ async fn a_large_commit_stores_its_messages_in_one_statement_while_its_lease_is_
     let lock = hold_lock(&database).await;
     shop.node.mediator().enqueue(Import(3000)).await.unwrap();
     database.has(1, WAITING).await;
-    database.run("CREATE TABLE earlier AS SELECT fence, lease_until FROM convoke_claims").await;
+    database.run("CREATE TABLE earlier AS SELECT fence, lease_until FROM convoke_claims WHERE scope NOT LIKE '%@queue'").await;
     let renewed = "convoke_claims c JOIN earlier e USING (fence) WHERE c.lease_until > e.lease_until";
     database.has(1, renewed).await;
     lock.rollback().await.unwrap();
