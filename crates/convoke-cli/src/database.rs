@@ -4,21 +4,27 @@ use std::{sync::Arc, time::Duration};
 use convoke_core::{
     Profile,
     backend::{
-        outbox::{OutboxAdmin, OutboxStore as _},
+        outbox::OutboxAdmin,
+        pairing::{SCOPE_SUFFIX, has_broker},
         projection::ProjectionStore,
     },
     health::Finding,
 };
 use convoke_sql::{
     Config, SqlDatabase, Stores, check_single_host, check_sqlite_log,
-    sqlx::{Pool, Postgres, Sqlite, pool::PoolOptions},
+    sqlx::{self, Pool, Postgres, Sqlite, pool::PoolOptions, query_as},
 };
+use tokio::time::timeout;
 
 pub use crate::cli::database::DatabaseFlag;
 use crate::{CommandFailure, cli::SqlDialect, settings::Settings};
 
 /// The longest time that the database may take to let us in.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The longest time that finding the services of a database may take.
+const READ_WAIT: Duration = Duration::from_secs(10);
+const PAIRINGS: &str = "SELECT scope, record FROM convoke_checkpoints WHERE scope LIKE '%:@pairing'";
+const UNREADABLE: &str = "failed to read the database (if the service uses NATS, set NATS_URL)";
 
 impl DatabaseFlag {
     /// Returns the flag's URL, or else the one that a node would use.
@@ -70,10 +76,7 @@ pub(crate) async fn outbox(
 
 /// The projections of all services in a database.
 pub(crate) async fn projections(url: &str) -> Result<Arc<dyn ProjectionStore>, CommandFailure> {
-    let store = match dialect(url)? {
-        SqlDialect::Postgres => stores::<Postgres>(url).await?.projections(),
-        SqlDialect::Sqlite => stores::<Sqlite>(url).await?.projections(),
-    };
+    let store = node_stores(url).await?.outbox.and_then(|outbox| outbox.projections());
     store.ok_or_else(|| CommandFailure::failed("this database does not support projections"))
 }
 
@@ -83,6 +86,27 @@ pub(crate) async fn node_stores(url: &str) -> Result<convoke_core::Stores, Comma
         SqlDialect::Postgres => stores::<Postgres>(url).await?.into(),
         SqlDialect::Sqlite => stores::<Sqlite>(url).await?.into(),
     })
+}
+
+/// Lists the services that have used a database, each with whether it has a broker. Another application's database has none.
+pub(crate) async fn pairings(url: &str, namespace: &str) -> Result<Vec<(String, bool)>, CommandFailure> {
+    let Ok(dialect) = dialect(url) else { return Ok(Vec::new()) };
+    let rows = match dialect {
+        SqlDialect::Postgres => {
+            timeout(READ_WAIT, query_as(PAIRINGS).fetch_all(&pool::<Postgres>(url)?)).await
+        }
+        SqlDialect::Sqlite => timeout(READ_WAIT, query_as(PAIRINGS).fetch_all(&pool::<Sqlite>(url)?)).await,
+    };
+    let rows = match rows.unwrap_or_else(|elapsed| Err(sqlx::Error::Io(elapsed.into()))) {
+        // These are the codes of Postgres and SQLite for a table that does not exist.
+        Err(sqlx::Error::Database(error)) if matches!(error.code().as_deref(), Some("42P01" | "1")) => vec![],
+        rows => rows.map_err(|error| CommandFailure::failed(format!("{UNREADABLE}: {error}")))?,
+    };
+    let pairing = |(scope, record): (String, Vec<u8>)| {
+        let service = scope.strip_prefix(namespace)?.strip_prefix(':')?.strip_suffix(SCOPE_SUFFIX)?;
+        Some((service.to_owned(), has_broker(&record)?))
+    };
+    Ok(rows.into_iter().filter_map(pairing).collect())
 }
 
 async fn stores<D: SqlDatabase>(url: &str) -> Result<Stores<D>, CommandFailure> {

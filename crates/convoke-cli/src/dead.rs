@@ -2,13 +2,14 @@
 mod bulk;
 mod shown;
 
-use std::time::Duration;
+use std::{fmt, sync::Arc, time::Duration};
 
 use convoke_core::{
-    backend::transport::{TransportError, TransportErrorKind},
-    dead_letter::{DEAD_LETTER_PAGE_MAX, DeadLetters as _},
+    Config,
+    backend::transport::{NodeIdentity, Transport, TransportError, TransportErrorKind},
+    dead_letter::{DEAD_LETTER_PAGE_MAX, DeadLetters},
+    in_process::InProcess,
 };
-use convoke_nats::{DeadLetters, Transport};
 use tokio::time::Instant;
 
 pub use crate::cli::dead::LetterSelection;
@@ -19,6 +20,7 @@ use crate::{
     CommandFailure,
     cli::{DeadFilter, ListFlags},
     settings::{self, Settings},
+    standalone,
 };
 
 #[doc(hidden)]
@@ -26,13 +28,19 @@ pub use crate::old_names::dead::*;
 
 /// The longest time that one question may take.
 const ANSWER_WAIT: Duration = Duration::from_secs(10);
+const IN_MEMORY: &str = "the database has no table for messages, so use the service's dashboard";
 
-/// A connection to the dead letters of a namespace.
-#[derive(Debug)]
+/// A connection to the dead letters of a namespace on NATS, or of a service in its database.
 pub struct DeadLetterDesk {
-    letters: DeadLetters,
-    /// Holds the connection.
-    _transport: Transport,
+    letters: Arc<dyn DeadLetters>,
+    /// Also holds the connection.
+    transport: Box<dyn Transport>,
+}
+
+impl fmt::Debug for DeadLetterDesk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("DeadLetterDesk")
+    }
 }
 
 impl DeadLetterDesk {
@@ -41,10 +49,23 @@ impl DeadLetterDesk {
     /// # Errors
     /// Returns an error if the server is unreachable or rejects the credentials, or if the settings are invalid.
     pub async fn open(settings: &Settings) -> Result<Self, CommandFailure> {
+        Self::open_for(settings, None).await
+    }
+
+    pub(crate) async fn open_for(settings: &Settings, service: Option<&str>) -> Result<Self, CommandFailure> {
+        if let Some((service, stores)) = standalone::find(settings, service).await? {
+            let (bus, namespace) =
+                (InProcess::durable(&stores, &Config::default()), settings.namespace.as_str().into());
+            let identity = NodeIdentity { namespace, service, node: "cli".into() };
+            bus.open(&identity).await.map_err(|error| CommandFailure::failed(error.to_string()))?;
+            let letters = bus.dead_letters().filter(|_| bus.is_durable());
+            let letters = letters.ok_or_else(|| CommandFailure::failed(IN_MEMORY))?;
+            return Ok(Self { letters, transport: Box::new(bus) });
+        }
         let transport = settings::connect(settings).await?;
         transport.client_of(&settings.namespace)?.check_format().await?;
-        let letters = transport.dead_letters_of(&settings.namespace)?;
-        Ok(Self { letters, _transport: transport })
+        let letters = Arc::new(transport.dead_letters_of(&settings.namespace)?);
+        Ok(Self { letters, transport: Box::new(transport) })
     }
 
     /// Lists one page of dead letters, oldest first.
@@ -89,7 +110,7 @@ fn soon() -> Instant {
 fn failed(error: TransportError) -> CommandFailure {
     CommandFailure::failed(match error.kind() {
         TransportErrorKind::TimedOut => {
-            format!("NATS did not respond within {} s; run `convoke doctor`", ANSWER_WAIT.as_secs())
+            format!("the server did not respond within {} s; run `convoke doctor`", ANSWER_WAIT.as_secs())
         }
         _ => error.to_string(),
     })

@@ -42,6 +42,7 @@ mod print;
 mod projection;
 pub mod prune;
 pub mod settings;
+mod standalone;
 mod store;
 mod table;
 pub mod tail;
@@ -66,13 +67,9 @@ pub async fn run_command_line(line: CommandLine) -> Exit {
         Action::Cli(cli) => run(cli).await,
         Action::ReplayOn { node, flags, global } => {
             let printer = Printer::new(global.output);
-            let replay = async {
-                let (settings, which) = (settings::load(&global)?, flags.which()?);
-                let desk = dead::DeadLetterDesk::open(&settings).await?;
-                let done = dead::replay_on(&desk, &which, &flags, &node).await?;
-                printer.data(&done, || done.to_string());
-                Ok(done.exit())
-            };
+            let command = DeadCommand::Replay(flags);
+            let replay =
+                async { dead_letters(&command, Some(&node), &settings::load(&global)?, &printer).await };
             finish(replay, true, &printer).await
         }
         Action::Extra { command, global } => {
@@ -88,6 +85,9 @@ async fn perform_extra(
     settings: &Settings,
     printer: &Printer,
 ) -> Result<Exit, CommandFailure> {
+    if let ExtraCommand::Prune(_) | ExtraCommand::Group { .. } = command {
+        standalone::require_nats(settings).await?;
+    }
     match command {
         ExtraCommand::Prune(flags) => {
             let pruned = prune::remove_gone_nodes(settings, flags).await?;
@@ -135,6 +135,10 @@ async fn finish(
 
 async fn perform(cli: &Cli, printer: &Printer) -> Result<Exit, CommandFailure> {
     let settings = settings::load(&cli.global)?;
+    let sends = matches!(cli.command, Run::Send { .. } | Run::Query(_) | Run::Publish { .. } | Run::Tail(_));
+    if sends || matches!(cli.command, Run::Nodes { .. } | Run::Top { .. } | Run::Way { .. }) {
+        standalone::require_nats(&settings).await?;
+    }
     match &cli.command {
         Run::Doctor(flags) => {
             let settings = settings::confirmed(&settings, flags.fsync_confirmed);
@@ -171,7 +175,7 @@ async fn perform(cli: &Cli, printer: &Printer) -> Result<Exit, CommandFailure> {
             printer.data(&way, || way.to_string());
             Ok(Exit::Fine)
         }
-        Run::Dead { command } => dead_letters(command, &settings, printer).await,
+        Run::Dead { command } => dead_letters(command, None, &settings, printer).await,
         Run::Sql { command: SqlCommand::Schema { database } } => {
             let schema = database.schema();
             printer.data(&schema, || schema.trim_end().to_owned());
@@ -222,12 +226,13 @@ async fn tail(flags: &TailFlags, settings: &Settings, printer: &Printer) -> Resu
 
 async fn dead_letters(
     command: &DeadCommand,
+    node: Option<&str>,
     settings: &Settings,
     printer: &Printer,
 ) -> Result<Exit, CommandFailure> {
     let which = command.which()?; // before anything is connected
-    let desk = dead::DeadLetterDesk::open(settings).await?;
-    let done = match (command, which) {
+    let desk = dead::DeadLetterDesk::open_for(settings, which.service()).await?;
+    let done = match (command, node) {
         (DeadCommand::List { filter, page }, _) => {
             let letters = desk.list(filter, page).await?;
             printer.data(&letters, || letters.to_string());
@@ -238,8 +243,9 @@ async fn dead_letters(
             printer.data(&letter, || letter.to_string());
             return Ok(Exit::Fine);
         }
-        (DeadCommand::Replay(flags), which) => dead::replay(&desk, &which, flags).await?,
-        (DeadCommand::Drop(flags), which) => dead::discard(&desk, &which, flags).await?,
+        (DeadCommand::Replay(flags), None) => dead::replay(&desk, &which, flags).await?,
+        (DeadCommand::Replay(flags), Some(node)) => dead::replay_on(&desk, &which, flags, node).await?,
+        (DeadCommand::Drop(flags), _) => dead::discard(&desk, &which, flags).await?,
     };
     printer.data(&done, || done.to_string());
     Ok(done.exit())

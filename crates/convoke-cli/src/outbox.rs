@@ -76,9 +76,9 @@ impl ServiceOutbox {
     /// # Errors
     /// Returns an error if no database or Redis is configured, or if the store is unreachable or unsupported.
     pub async fn open(settings: &Settings, of: &OutboxFlags) -> Result<Self, CommandFailure> {
-        let configured = settings.database.url.as_ref().filter(|_| settings.redis.is_none());
-        if let Some(url) = of.database.database.as_ref().or(configured) {
-            let admin = database::outbox(url, &settings.namespace, &of.service).await?;
+        let configured = of.database.or_configured(settings).filter(|_| settings.redis.is_none());
+        if let Some(url) = of.database.database.clone().or(configured) {
+            let admin = database::outbox(&url, &settings.namespace, &of.service).await?;
             return Ok(Self { admin });
         }
         let config = settings.redis.as_ref().ok_or_else(|| {

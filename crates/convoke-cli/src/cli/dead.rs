@@ -33,11 +33,12 @@ pub enum DeadCommand {
 }
 
 impl DeadCommand {
-    /// Returns the selection of a bulk command, and all dead letters for any other command.
+    /// Returns the dead letters that the command selects, or all of them for `show`.
     pub(crate) fn which(&self) -> Result<LetterSelection, CommandFailure> {
         match self {
             Self::Replay(flags) | Self::Drop(flags) => flags.which(),
-            Self::List { .. } | Self::Show { .. } => Ok(LetterSelection::Matching(DeadLetterFilter::all())),
+            Self::List { filter, .. } => Ok(LetterSelection::Matching(filter.letters())),
+            Self::Show { .. } => Ok(LetterSelection::Matching(DeadLetterFilter::all())),
         }
     }
 }
@@ -103,6 +104,12 @@ pub enum LetterSelection {
     Numbers(Vec<u64>),
     /// The dead letters that match the filter when the command starts.
     Matching(DeadLetterFilter),
+}
+
+impl LetterSelection {
+    pub(crate) fn service(&self) -> Option<&str> {
+        if let Self::Matching(filter) = self { filter.service.as_deref() } else { None }
+    }
 }
 
 fn age(text: &str) -> Result<Duration, String> {

@@ -1,11 +1,12 @@
 //! Replays or drops many dead letters.
 
-use std::pin::pin;
+use std::{pin::pin, time::Duration};
 
 use convoke_core::{
     backend::transport::TransportErrorKind,
-    dead_letter::{DEAD_LETTER_PAGE_MAX, DeadLetterFilter, DeadLetters as _, ReplayOutcome},
+    dead_letter::{DEAD_LETTER_PAGE_MAX, DeadLetterFilter, ReplayOutcome},
 };
+use tokio::time::{Instant, sleep};
 
 use super::{DeadLetterDesk, LetterSelection, failed, soon};
 use crate::{
@@ -59,6 +60,8 @@ enum LetterAction<'a> {
 
 /// Letters that are fetched at once.
 const PAGE: usize = 100;
+/// How long a node without NATS has to find the replays in its database.
+const TAKEN_WITHIN: Duration = Duration::from_secs(5);
 
 /// The last letter when the command started: one that dies again behind it is not replayed again.
 #[derive(Debug, Clone, Copy, Default)]
@@ -90,6 +93,7 @@ async fn run(
         return Ok(bulk.end());
     }
     let mut pages = LetterPages { which: Some(which), after: 0, last: extent.last };
+    let mut last = None;
     while let Some(numbers) = pages.next(desk).await? {
         for number in numbers {
             // between two letters: what was begun is finished
@@ -97,7 +101,16 @@ async fn run(
                 return Ok(bulk.interrupted());
             }
             let did = one(desk, act, number, &mut bulk.done.waiting).await;
+            last = did.as_ref().is_ok_and(|did| *did).then_some(number).or(last);
             bulk.count(&number, did)?;
+        }
+    }
+    // In a database, every replay waits at first. A node takes them in order, and removes their dead letters.
+    let (end, is_database) = (Instant::now() + TAKEN_WITHIN, !desk.transport.capability().networked);
+    while let Some(last) = last.filter(|_| is_database && bulk.done.waiting > 0 && Instant::now() < end) {
+        sleep(TAKEN_WITHIN / 100).await;
+        if desk.letters.show(last, soon()).await.map_err(failed)?.is_none() {
+            bulk.done.waiting = 0;
         }
     }
     Ok(bulk.end())

@@ -3,7 +3,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use convoke_core::{
     MessageKind,
-    report::{JobAdminError, JobAdminErrorKind, JobReply, JobRequest, NodeReport},
+    report::{JobAdminError, JobAdminErrorKind, JobMailbox, JobReply, JobRequest, NodeReport},
 };
 use convoke_nats::NamespaceClient;
 use tokio::time::Instant;
@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use crate::{
     CommandFailure, nodes,
     settings::{self, Settings},
+    standalone,
 };
 
 /// The default time to wait for a node's reply.
@@ -31,11 +32,16 @@ pub(super) enum Wanted<'a> {
     Handler(&'a str),
 }
 
-#[derive(Debug)]
+enum Route {
+    Nats(NamespaceClient),
+    Database(JobMailbox),
+}
+
 pub(super) struct JobDesk {
-    client: NamespaceClient,
+    route: Route,
     /// The service of the first node.
     service: Option<String>,
+    /// The nodes that replied on NATS.
     pub(super) nodes: Vec<String>,
 }
 
@@ -45,6 +51,10 @@ impl JobDesk {
         service: Option<&str>,
         wanted: Wanted<'_>,
     ) -> Result<Self, CommandFailure> {
+        if let Some((service, stores)) = standalone::find(settings, service).await? {
+            let route = Route::Database(JobMailbox::new(stores.inbox, &settings.namespace, &service));
+            return Ok(Self { route, service: Some(service), nodes: Vec::new() });
+        }
         let client = settings::connect(settings).await?.client_of(&settings.namespace)?;
         let (_, reports) = nodes::look(&client, service).await?;
         if reports.is_empty() {
@@ -69,7 +79,7 @@ impl JobDesk {
                 )))
             }
             _ => Ok(Self {
-                client,
+                route: Route::Nats(client),
                 service: services.first().map(ToString::to_string),
                 nodes: able.into_iter().map(|report| report.node.clone()).collect(),
             }),
@@ -83,24 +93,27 @@ impl JobDesk {
         timeout: Option<Duration>,
     ) -> Result<Result<JobReply, JobAdminError>, CommandFailure> {
         let deadline = Instant::now() + timeout.unwrap_or(REPLY_WITHIN);
+        let client = match &self.route {
+            Route::Nats(client) => client,
+            Route::Database(mailbox) => return Ok(mailbox.ask(request, deadline).await),
+        };
         for node in &self.nodes {
-            if let Some(reply) = self.client.ask_about_jobs(node, request, deadline).await? {
+            if let Some(reply) = client.ask_about_jobs(node, request, deadline).await? {
                 return Ok(reply);
             }
         }
-        Err(CommandFailure::failed(format!(
-            "none of the nodes {} accepts requests about jobs, so nothing was changed; they are stopping, or run an \
-             earlier release of Convoke",
-            self.nodes.join(", ")
-        )))
+        Err(self.not_accepted("requests about jobs"))
     }
 
     /// Sends a request that is safe to repeat to one node after another, until one accepts it. During a deployment, some
     /// nodes may lack a handler or not know the request.
     pub(super) async fn ask_each(&self, request: &JobRequest) -> Result<JobReply, CommandFailure> {
+        let Route::Nats(client) = &self.route else {
+            return self.ask(request, None).await?.map_err(|error| refused(&error));
+        };
         let (deadline, mut refusal) = (Instant::now() + REPLY_WITHIN, None);
         for node in &self.nodes {
-            match self.client.ask_about_jobs(node, request, deadline).await? {
+            match client.ask_about_jobs(node, request, deadline).await? {
                 Some(Ok(reply)) => return Ok(reply),
                 Some(Err(error)) if error.kind() == JobAdminErrorKind::Unavailable => {
                     return Err(refused(&error));
@@ -111,17 +124,21 @@ impl JobDesk {
                 _ => {}
             }
         }
-        let text = format!(
-            "none of the nodes {} accepts this request, so nothing was changed; they are stopping, or run an earlier \
-             release of Convoke",
-            self.nodes.join(", ")
-        );
-        Err(refusal.map_or_else(|| CommandFailure::failed(text), |error| refused(&error)))
+        Err(refusal.map_or_else(|| self.not_accepted("this request"), |error| refused(&error)))
+    }
+
+    fn not_accepted(&self, what: &str) -> CommandFailure {
+        let (nodes, cause) =
+            (self.nodes.join(", "), "they are stopping, or run an earlier release of Convoke");
+        CommandFailure::failed(format!(
+            "none of the nodes {nodes} accepts {what}, so nothing was changed; {cause}"
+        ))
     }
 
     /// Collects the reports of the service's nodes again.
     pub(super) async fn reports(&self) -> Result<Vec<NodeReport>, CommandFailure> {
-        Ok(nodes::look(&self.client, self.service.as_deref()).await?.1)
+        let Route::Nats(client) = &self.route else { return Ok(Vec::new()) };
+        Ok(nodes::look(client, self.service.as_deref()).await?.1)
     }
 }
 

@@ -14,7 +14,10 @@ use crate::{
         transport::{NodeIdentity, Transport},
     },
     config::{is_name, profile::Profile},
-    message::start_error::Error,
+    message::{
+        codec::{Codec, Limits},
+        start_error::Error,
+    },
 };
 pub(crate) use sides::{ANSWER_WAIT, CHECK_EVERY, Pair, PairingSides, Unpaired};
 
@@ -41,6 +44,13 @@ impl fmt::Debug for BrokerPairing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("BrokerPairing").field("profile", &self.profile).finish_non_exhaustive()
     }
+}
+
+/// Returns whether a store's pairing record names a broker, or `None` if it names no partner or cannot be read.
+#[doc(hidden)]
+pub fn has_broker(record: &[u8]) -> Option<bool> {
+    let record: record::PairingRecord = Codec::decode_record(record, &Limits::default()).ok()?;
+    record.partner.map(|partner| !partner.is_nil())
 }
 
 /// Pairs a service's store with a broker, as `convoke store adopt` does. Returns a description of the pairing that it

@@ -15,6 +15,8 @@ pub use crate::backend::report::{
     Backlog, Backlogs, DurationCounts, HandlerReport, MessageChain, MessageRun, NodeAnswer, NodeInspector,
     NodeProblem, NodeQuestion, NodeReport, ProblemKind, RunOutcome,
 };
+#[doc(hidden)]
+pub use admin::JobMailbox;
 pub use admin::{
     JobAdmin, JobAdminError, JobAdminErrorKind, JobPhase, JobReply, JobReport, JobRequest, NewJob,
     WorkflowPage,

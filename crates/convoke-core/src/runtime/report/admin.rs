@@ -1,6 +1,7 @@
 //! Operating on jobs by wire name, for the dashboard, the CLI and tests.
 mod error;
 mod listing;
+mod mailbox;
 mod report;
 mod request;
 
@@ -10,6 +11,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 pub use error::{JobAdminError, JobAdminErrorKind};
+pub use mailbox::JobMailbox;
 pub use report::{JobPhase, JobReport, WorkflowPage};
 pub use request::{JobReply, JobRequest, NewJob};
 
