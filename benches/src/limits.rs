@@ -5,7 +5,7 @@ pub(crate) mod rate;
 
 use std::time::Duration;
 
-use convoke::{App, Command, Mediator, Node, Stores, nats};
+use convoke::{App, Command, Mediator, Node, Stores, nats, sql::Database};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::BoxError;
@@ -28,6 +28,13 @@ pub(crate) async fn start_with(
 ) -> Result<Node, BoxError> {
     let transport = nats::Transport::connect_with(config).await?;
     let node = app.stores(stores(transport.stores().into())).transport(transport).start().await?;
+    node.ready(READY_WITHIN).await?;
+    Ok(node)
+}
+
+/// Starts an app that has only a database, and waits until it is ready.
+pub(crate) async fn start_on_database(app: App, url: String) -> Result<Node, BoxError> {
+    let node = Database::connect(&url).await?.add_to(app).start().await?;
     node.ready(READY_WITHIN).await?;
     Ok(node)
 }

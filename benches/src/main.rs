@@ -91,6 +91,8 @@ enum Bench {
     },
     /// Jobs next to apalis, and workflow steps next to DBOS, on Postgres.
     PostgresPeers(Plan),
+    /// Jobs on Postgres without NATS next to apalis, and a node's memory next to a million waiting jobs.
+    WithoutNats(Plan),
     /// The CPU time of a clean debug build of `hello` next to an earlier release, and the size of its static binary.
     Builds(Plan),
     /// The node whose backlog is measured.
@@ -169,6 +171,9 @@ struct Plan {
     /// The jobs in a backlog, and the waiting workflows that are listed. A rebuild has a tenth as many events.
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(100..=900_000))]
     backlog: u32,
+    /// The waiting jobs in the backlog of `without-nats`.
+    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1000..))]
+    waiting: u32,
     /// End with exit code 1 when a goal is missed.
     #[arg(long)]
     strict: bool,
@@ -222,6 +227,9 @@ fn main() -> ExitCode {
         Bench::Reads(plan) => measured(&plan, &[reads::fresh::run, reads::rebuild::run]),
         Bench::Jobs { only, plan } => measured(&plan, &JobBench::measures(&only)),
         Bench::PostgresPeers(plan) => measured(&plan, &[postgres_peers::jobs, postgres_peers::steps]),
+        Bench::WithoutNats(plan) => {
+            measured(&plan, &[postgres_peers::jobs_without_nats, limits::backlog::run_without_nats])
+        }
         Bench::Builds(plan) => measured(&plan, &[builds::debug, builds::static_binary]),
         Bench::BacklogNode { url } => limits::backlog::run_node(url).map(|()| true),
         Bench::Telemetry(plan) => measured(&plan, &[requests::observed]),
@@ -277,6 +285,8 @@ const ALL: &[Measure] = &[
     growth::run,
     postgres_peers::jobs,
     postgres_peers::steps,
+    postgres_peers::jobs_without_nats,
+    limits::backlog::run_without_nats,
     builds::debug,
     builds::static_binary,
 ];

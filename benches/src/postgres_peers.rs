@@ -2,10 +2,7 @@
 
 use std::{process, time::Duration};
 
-use convoke::{
-    App, Command, Context, Mediator, Node, Outcome, State, handler, nats,
-    sql::{self, sqlx::PgPool},
-};
+use convoke::{App, Command, Context, Mediator, Node, Outcome, State, handler, nats, sql::Database};
 use convoke_bench_driver::{
     Caller, Echo, Load, LoadResult, drive,
     jobs::{PendingJobs, STEPS},
@@ -15,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     BoxError, Plan,
-    limits::start_with,
+    limits::{start_on_database, start_with},
     node_runtime::{Flavor, NodeRuntime},
     peers,
     program::Program,
@@ -29,6 +26,13 @@ const WORKFLOWS_IN_FLIGHT: usize = 64;
 const TEXT_BYTES: usize = 108;
 /// Each side opens its connections and prepares its statements before the first round.
 const WARM_UP: Duration = Duration::from_millis(500);
+
+/// Where Convoke keeps its jobs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Queue {
+    Nats,
+    Postgres,
+}
 
 #[derive(Debug, Clone, Serialize, Deserialize, Command)]
 #[command(name = "bench.work.v1", reply = u32)]
@@ -55,13 +59,16 @@ struct Producer {
 }
 
 impl Producer {
-    async fn start(nats: String, postgres: String, steps: u32) -> Result<(Self, Node), BoxError> {
-        let pool = PgPool::connect(&postgres).await?;
-        sql::Stores::migrate(&pool).await?;
-        let stores = sql::Stores::connect(&pool).await?;
+    async fn start(nats: Option<String>, postgres: String, steps: u32) -> Result<(Self, Node), BoxError> {
         let pending = PendingJobs::default();
         let app = App::new("worker").node("n1").state(pending.clone()).function(work);
-        let node = start_with(app, nats::Config::new(nats), |_| stores.into()).await?;
+        let node = match nats {
+            Some(nats) => {
+                let database = Database::connect(&postgres).await?;
+                start_with(app, nats::Config::new(nats), |_| database.into()).await?
+            }
+            None => start_on_database(app, postgres).await?,
+        };
         Ok((Self { mediator: node.mediator(), pending, steps }, node))
     }
 
@@ -81,7 +88,7 @@ impl Caller for Producer {
 }
 
 pub(crate) fn jobs(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
-    let sides = compare(plan, "apalis", JOBS_IN_FLIGHT, 0)?;
+    let sides = compare(plan, Queue::Nats, "apalis", JOBS_IN_FLIGHT, 0)?;
     let title =
         format!("jobs on Postgres, from enqueuing until the handler has run, {JOBS_IN_FLIGHT} in flight");
     report.table(&title, Unit { name: "jobs/s, higher is better", decimals: 0 }, &sides);
@@ -89,8 +96,18 @@ pub(crate) fn jobs(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
     Ok(())
 }
 
+pub(crate) fn jobs_without_nats(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
+    let sides = compare(plan, Queue::Postgres, "apalis", JOBS_IN_FLIGHT, 0)?;
+    let title = format!(
+        "jobs on Postgres without NATS, from enqueuing until the handler has run, {JOBS_IN_FLIGHT} in flight"
+    );
+    report.table(&title, Unit { name: "jobs/s, higher is better", decimals: 0 }, &sides);
+    sides[1..].iter().for_each(|peer| report.ratio(&sides[0], peer, Goal::AtLeast(1.0)));
+    Ok(())
+}
+
 pub(crate) fn steps(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
-    let mut sides = compare(plan, "dbos", WORKFLOWS_IN_FLIGHT, STEPS)?;
+    let mut sides = compare(plan, Queue::Nats, "dbos", WORKFLOWS_IN_FLIGHT, STEPS)?;
     sides.iter_mut().flat_map(|side| &mut side.samples).for_each(|sample| sample.figure *= f64::from(STEPS));
     let title = format!("workflows of {STEPS} steps on Postgres, {WORKFLOWS_IN_FLIGHT} in flight");
     let name = "steps/s, higher is better; latency and CPU time are per workflow";
@@ -100,11 +117,19 @@ pub(crate) fn steps(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
 }
 
 /// Returns Convoke's figures, and then the peer's if it is installed.
-fn compare(plan: &Plan, peer: &str, in_flight: usize, steps: u32) -> Result<Vec<Figures>, BoxError> {
+fn compare(
+    plan: &Plan,
+    queue: Queue,
+    peer: &str,
+    in_flight: usize,
+    steps: u32,
+) -> Result<Vec<Figures>, BoxError> {
     let place = NodeRuntime::new(Flavor::MultiThread)?;
-    let (nats, postgres) = (place.run(NatsServer::start())?, place.run(PostgresServer::start())?);
+    let nats = (queue == Queue::Nats).then(|| place.run(NatsServer::start())).transpose()?;
+    let postgres = place.run(PostgresServer::start())?;
     let load = |time| Load { in_flight, text_bytes: TEXT_BYTES, time, rate: None };
-    let (producer, node) = place.run(Producer::start(nats.url(), postgres.url(), steps))?;
+    let (producer, node) =
+        place.run(Producer::start(nats.as_ref().map(NatsServer::url), postgres.url(), steps))?;
     let ours = |time| place.run(producer.clone().measure(load(time)));
     ours(WARM_UP)?;
     let mut sides = vec![Side::new("convoke", ours)];

@@ -9,11 +9,12 @@ use std::{
 
 use convoke::{App, Command, Mediator, Outcome, State, handler};
 use convoke_bench_driver::answer_lines;
-use convoke_testing::servers::NatsServer;
+use convoke_testing::servers::{NatsServer, PostgresServer};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Notify, time::timeout};
 
-use super::{enqueue_all, start};
+use super::{ENQUEUING_MAX, enqueue_all, start, start_on_database};
 use crate::{
     BoxError, Plan,
     idle::resident_mb,
@@ -54,32 +55,73 @@ async fn signal(_: Signal, State(started): State<Arc<Notify>>) -> Outcome<Signal
 pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
     let place = NodeRuntime::new(Flavor::MultiThread)?;
     let servers = [place.run(NatsServer::start())?, place.run(NatsServer::start())?];
-    let spawn = |server: &NatsServer| {
-        let program =
-            Program::start(Process::new(std::env::current_exe()?).args(["backlog-node", &server.url()]));
-        program.map(RefCell::new)
-    };
-    let (loaded, idle) = (spawn(&servers[0])?, spawn(&servers[1])?);
+    let nodes = [spawn(&servers[0].url())?, spawn(&servers[1].url())?];
     let importer =
         place.run(start(App::new("importer").node("importer").discover_in(&[]), servers[0].url()))?;
     place.run(enqueue_all(importer.mediator(), plan.backlog, |number| CallWebhook { number }))?;
     place.run(importer.stop());
+    compare(plan, report, &nodes, plan.backlog, "")
+}
 
-    let name = format!("next to {} jobs", number(plan.backlog.into(), 0));
+/// The same on Postgres without NATS. Every second job is delayed, and the node starts after the backlog is stored.
+pub(crate) fn run_without_nats(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
+    let place = NodeRuntime::new(Flavor::MultiThread)?;
+    let servers = [place.run(PostgresServer::start())?, place.run(PostgresServer::start())?];
+    let importer = place.run(start_on_database(app(&Arc::default()), servers[0].url()))?;
+    let mediator = importer.mediator();
+    let enqueuing =
+        stream::iter(0..plan.waiting).map(move |number| enqueue_waiting(mediator.clone(), number));
+    place.run(enqueuing.buffer_unordered(ENQUEUING_MAX).try_collect::<()>())?;
+    place.run(importer.stop());
+    let nodes = [spawn(&servers[0].url())?, spawn(&servers[1].url())?];
+    compare(plan, report, &nodes, plan.waiting, ", on Postgres without NATS")
+}
+
+async fn enqueue_waiting(mediator: Mediator, number: u32) -> Result<(), BoxError> {
+    let job = mediator.enqueue(CallWebhook { number });
+    if number.is_multiple_of(2) {
+        job.await?
+    } else {
+        job.after(Duration::from_hours(24)).await?
+    };
+    Ok(())
+}
+
+fn spawn(url: &str) -> Result<RefCell<Program>, BoxError> {
+    Program::start(Process::new(std::env::current_exe()?).args(["backlog-node", url])).map(RefCell::new)
+}
+
+fn app(started: &Arc<Notify>) -> App {
+    App::new("hooks").node("n1").state(started.clone()).function(call_webhook).function(signal)
+}
+
+/// Measures the latency first, so that both nodes have worked when their memory is read.
+fn compare(
+    plan: &Plan,
+    report: &mut Report,
+    [loaded, idle]: &[RefCell<Program>; 2],
+    jobs: u32,
+    setup: &str,
+) -> Result<(), BoxError> {
+    let name = format!("next to {} jobs", number(jobs.into(), 0));
     let latency = |node: &RefCell<Program>, time: Duration| {
         Ok(Sample::new(node.borrow_mut().ask(&time.as_millis().to_string(), time)?.parse()?))
     };
     let sides =
-        vec![Side::new(&name, |time| latency(&loaded, time)), Side::new("idle", |time| latency(&idle, time))];
+        vec![Side::new(&name, |time| latency(loaded, time)), Side::new("idle", |time| latency(idle, time))];
     let sides = rounds::run(plan, sides)?;
-    let title = "another command, from `enqueue` to the start of its handler";
-    report.table(title, Unit { name: "median us, lower is better", decimals: 0 }, &sides);
+    let title = format!("another command, from `enqueue` to the start of its handler{setup}");
+    report.table(&title, Unit { name: "median us, lower is better", decimals: 0 }, &sides);
     report.ratio(&sides[0], &sides[1], Goal::AtMost(RATIO_MAX));
 
     let memory = |node: &RefCell<Program>| Ok(Sample::new(resident_mb(node.borrow().id())?));
-    let sides = vec![Side::new(&name, |_| memory(&loaded)), Side::new("idle", |_| memory(&idle))];
+    let sides = vec![Side::new(&name, |_| memory(loaded)), Side::new("idle", |_| memory(idle))];
     let sides = rounds::run(&Plan { rounds: 1, ..*plan }, sides)?;
-    report.table("memory of a node", Unit { name: "MB, lower is better", decimals: 1 }, &sides);
+    report.table(
+        &format!("memory of a node{setup}"),
+        Unit { name: "MB, lower is better", decimals: 1 },
+        &sides,
+    );
     report.ratio(&sides[0], &sides[1], Goal::AtMost(RATIO_MAX));
     Ok(())
 }
@@ -88,8 +130,12 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
 pub(crate) fn run_node(url: String) -> Result<(), BoxError> {
     Flavor::MultiThread.runtime()?.block_on(async {
         let started = Arc::new(Notify::new());
-        let app = App::new("hooks").node("n1").state(started.clone()).function(call_webhook).function(signal);
-        let node = start(app, url).await?;
+        let app = app(&started);
+        let node = if url.starts_with("postgres") {
+            start_on_database(app, url).await?
+        } else {
+            start(app, url).await?
+        };
         answer_lines(|line| {
             let (mediator, started) = (node.mediator(), started.clone());
             async move {
