@@ -193,6 +193,7 @@ mod manual {
     struct ServiceMacro;
     #[doc = include_str!("../../../macros/convoke-macros/docs/handler.md")]
     struct HandlerMacro;
+    #[cfg(feature = "sqlite")]
     #[doc = include_str!("../../../README.md")]
     struct Readme;
     #[doc = include_str!("../../../docs/background/comparison.md")]

@@ -21,3 +21,4 @@ mod store;
 mod support;
 mod tail;
 mod usage;
+mod without_nats;

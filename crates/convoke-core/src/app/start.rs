@@ -45,7 +45,7 @@ use crate::{
         pairing::PairingGuard,
         projection::{KeptType, Projections},
         readiness,
-        report::register_metrics,
+        report::{JobMailbox, register_metrics},
         shared::NodeShared,
         singleton::{self, SingletonTask},
     },
@@ -183,10 +183,11 @@ impl Built {
             backlogs: NodeBacklogs::default(),
         });
         let prepared = prepare_stores(&inner, &self.groups, preparation).await;
-        let pairing = prepared.inspect_err(|_| inner.transport.abandon())?;
+        let mut pairing = prepared.inspect_err(|_| inner.transport.abandon())?;
         let watching = readiness::watch(&inner).await;
         register_metrics(&inner);
         inner.transport.inspected_by(NodeInspector::new(&inner));
+        JobMailbox::serve_without_broker(&inner, &mut pairing);
         let forwarded = inner.forwarded.get_or_init(|| ForwardedAnswer::requests(&inner));
         // From here on a failure drops the node, and with it whatever was joined so far.
         let mut node = Node::new(inner.clone(), pairing, watching);

@@ -2,11 +2,13 @@
 #![cfg(all(unix, feature = "nats", feature = "postgres", feature = "sqlite"))]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod dashboard_without_nats;
 mod deployments;
 mod first_start;
 mod gaps;
 mod growth;
 mod large_rows;
+mod killed_without_nats;
 mod late_commits;
 mod ledger;
 mod long_statements;
