@@ -82,6 +82,8 @@ pub struct Transport {
     inspector: Arc<OnceLock<NodeInspector>>,
     /// The members of the groups that this node shares, once it has one.
     members: OnceLock<Arc<GroupMembers>>,
+    /// The ranges of a new group if the configuration has no number, once the node's groups are known.
+    default_ranges: OnceLock<usize>,
     /// The consumers that run, and whether they are of jobs.
     consumers: Mutex<BTreeSet<(bool, String)>>,
     /// The latest stores that share the connection. A startup checks their buckets too.
@@ -136,6 +138,7 @@ impl Transport {
             subjects: RwLock::default(),
             inspector: Arc::default(),
             members: OnceLock::new(),
+            default_ranges: OnceLock::new(),
             consumers: Mutex::default(),
             stores: Mutex::default(),
             scheduling_bytes: AtomicU64::new(0),

@@ -5,6 +5,7 @@ mod capacity;
 mod consumers;
 mod jobs;
 mod nodes;
+mod raft_groups;
 mod server;
 mod stream;
 
@@ -85,12 +86,13 @@ async fn examine(config: &Config, stores: &StoresConfig) -> Result<Vec<Finding>,
     findings.extend(of_account(&account, config));
     findings.extend(capacity::summary(&account, &wanted, config));
     let (mut missing, mut there) = (Vec::new(), Vec::new());
-    let mut of_streams = Vec::new();
+    let (mut of_streams, mut replicated) = (Vec::new(), 0);
     for (declaration, answer) in ask_for(&inbox, wanted).await {
         let name = declare::name(&declaration);
         match answer {
             Some(Ok(stream)) => {
                 there.push(name.to_owned());
+                replicated += raft_groups::count(&stream);
                 of_streams.extend(stream::examine(&declaration, &stream));
                 of_streams.extend(of_consumers(&account, &stream, config));
             }
@@ -108,6 +110,7 @@ async fn examine(config: &Config, stores: &StoresConfig) -> Result<Vec<Finding>,
         clock.read(&inbox, &names).await;
         findings.extend(clock.finding());
     }
+    findings.extend(raft_groups::finding(replicated));
     findings.extend(of_streams);
     for source in [StreamSource::Events, StreamSource::Jobs, StreamSource::Due, StreamSource::Replays] {
         let stream = names.stream(source);

@@ -86,6 +86,10 @@ pub struct Config {
     /// nodes disagree, the one that attached last wins. At least 1. Default: no limit except each node's
     /// `in_flight_max`.
     pub shared_in_flight_max: Option<u32>,
+    /// The number of partition ranges of a new consumer group: 1, 2, 4, 8 or 16. Each range needs a consumer and is
+    /// read by one node at a time. A group that exists keeps its number. Default: 16. In edition 2027, it is 8 for
+    /// a service with two groups, and 4 for one with more.
+    pub group_ranges: Option<usize>,
 }
 
 /// The settings of the event stream. If nodes disagree, the highest value applies: a starting node raises
@@ -172,6 +176,7 @@ impl Default for Config {
             ack_wait: Duration::from_secs(4),
             deliveries_max: 30,
             shared_in_flight_max: None,
+            group_ranges: None,
         }
     }
 }
@@ -320,6 +325,11 @@ impl Config {
         self.shared_in_flight_max = Some(messages);
         self
     }
+    /// Sets [`group_ranges`](Self::group_ranges).
+    pub fn group_ranges(mut self, ranges: usize) -> Self {
+        self.group_ranges = Some(ranges);
+        self
+    }
     /// The servers, without user names and passwords.
     pub(crate) fn servers(&self) -> String {
         self.urls.iter().map(|url| without_userinfo(url)).collect::<Vec<_>>().join(", ")
@@ -358,6 +368,7 @@ impl fmt::Debug for Config {
             .field("ack_wait", &self.ack_wait)
             .field("deliveries_max", &self.deliveries_max)
             .field("shared_in_flight_max", &self.shared_in_flight_max)
+            .field("group_ranges", &self.group_ranges)
             .finish()
     }
 }

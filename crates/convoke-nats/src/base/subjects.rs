@@ -1,5 +1,7 @@
 //! Names of subjects, streams and consumers.
 
+use std::fmt;
+
 use convoke_core::{
     MessageKind,
     backend::transport::{NodeIdentity, PARTITION_UNKEYED, PARTITIONS, ParkingKey, Subscription},
@@ -64,14 +66,35 @@ impl StreamSource {
     }
 }
 
-/// Partitions of one range.
-const RANGE_PARTITIONS: u8 = PARTITIONS / RANGES_U8;
-const RANGES_U8: u8 = 16;
+/// The most ranges that a group's partitions are divided into, and so the most nodes that share its keyed events.
+pub(crate) const RANGES: usize = 16;
 
-/// The partitions of a range.
-pub(crate) fn partitions_of(range: usize) -> std::ops::Range<u8> {
-    let first = u8::try_from(range).unwrap_or(0).min(RANGES_U8 - 1) * RANGE_PARTITIONS;
-    first..first + RANGE_PARTITIONS
+/// One of the equal parts of a group's partitions. It displays as it appears in the names of its consumers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct KeyRange {
+    pub(crate) index: usize,
+    /// The number of ranges that the group has.
+    pub(crate) of: usize,
+}
+
+impl KeyRange {
+    /// Returns `true` if a group can have this many ranges.
+    pub(crate) fn is_count(count: usize) -> bool {
+        count <= RANGES && count.is_power_of_two()
+    }
+
+    pub(crate) fn partitions(self) -> impl Iterator<Item = u8> {
+        let length = usize::from(PARTITIONS) / self.of;
+        (0..PARTITIONS).skip(self.index * length).take(length)
+    }
+}
+
+/// Ranges of different sizes never share a name, so no consumer continues at the position of other partitions.
+impl fmt::Display for KeyRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { index, of } = *self;
+        if of == RANGES { write!(f, "{index:02}") } else { write!(f, "{index}of{of}") }
+    }
 }
 
 /// The partitions that a consumer reads.
@@ -81,7 +104,7 @@ pub(crate) enum ConsumerPartitions {
     /// The partition of what has no key, in a group that divides the others.
     Unkeyed,
     /// A part of the others.
-    Range(usize),
+    Range(KeyRange),
 }
 
 /// The names a node uses, all checked.
@@ -176,7 +199,7 @@ impl NodeSubjects {
             ConsumerPartitions::All => self.stored_in_all(source, name).into_iter().collect(),
             ConsumerPartitions::Unkeyed => self.stored(source, PARTITION_UNKEYED, name).into_iter().collect(),
             ConsumerPartitions::Range(range) => {
-                partitions_of(range).filter_map(|partition| self.stored(source, partition, name)).collect()
+                range.partitions().filter_map(|partition| self.stored(source, partition, name)).collect()
             }
         }
     }
@@ -364,7 +387,11 @@ mod tests {
         let placed = "orders.placed.v1";
         let unkeyed = names.stored_in(StreamSource::Events, ConsumerPartitions::Unkeyed, placed);
         assert_eq!(unkeyed, ["convoke.evt.64.orders.placed.v1"]);
-        let range = names.stored_in(StreamSource::Events, ConsumerPartitions::Range(2), placed);
+        let range = names.stored_in(
+            StreamSource::Events,
+            ConsumerPartitions::Range(KeyRange { index: 2, of: RANGES }),
+            placed,
+        );
         assert_eq!(range.len(), 4);
         assert_eq!(
             (&*range[0], &*range[3]),

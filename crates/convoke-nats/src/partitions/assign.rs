@@ -146,7 +146,8 @@ impl PartitionAssignment {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::assignment::RANGES, *};
+    use super::*;
+    use crate::base::subjects::RANGES;
 
     /// What `me` knows when it hears these members, itself among them.
     fn view(me: &str, members: &[(&str, bool)]) -> MembersView {
@@ -159,7 +160,7 @@ mod tests {
     }
 
     fn fresh() -> PartitionAssignment {
-        PartitionAssignment::new(names(&["a"]), 7)
+        PartitionAssignment::new(names(&["a"]), RANGES, 7)
     }
 
     /// What becomes of it when each member looks in its turn, and lets go what others want.
@@ -299,7 +300,7 @@ mod tests {
 
     #[test]
     fn a_range_waits_for_a_member_with_the_name_it_needs_but_not_for_ever() {
-        let mut split = PartitionAssignment::new(names(&["a", "b", "c"]), 7);
+        let mut split = PartitionAssignment::new(names(&["a", "b", "c"]), RANGES, 7);
         split.ranges[0].needs = Some("c".to_owned());
         let mixed = MembersView { of_one_mind: false, ..view("b/1", &[("b/1", false)]) };
         check(&split.planned(&mixed, &names(&["a", "b"])), &[("b/1", RANGES - 1), ("nobody", 1)]);

@@ -7,12 +7,14 @@ use convoke_core::{
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::consumer::GroupSelection;
+use crate::{
+    base::subjects::{KeyRange, RANGES},
+    consumer::GroupSelection,
+};
 
-/// Parts that the partitions of a group are divided into: as many nodes share the keyed events of a group at most.
-pub(crate) const RANGES: usize = 16;
-/// The version of the record that is written, and the newest that is read.
-const FORMAT: u64 = 1;
+/// The newest version of the record. Only a group with fewer than 16 ranges has it, because a release that reads version 1
+/// would take that record for damaged and replace it.
+const FORMAT: u64 = 2;
 
 /// The assignment of a group's partitions to its members. One record, changed by whoever sees a reason, never over an
 /// unread one.
@@ -51,15 +53,15 @@ fn first_format() -> u64 {
 
 impl PartitionAssignment {
     /// Nobody's. Generations begin with a number that no earlier record reached: the time.
-    pub(super) fn new(names: Vec<String>, first_generation: u64) -> Self {
+    pub(super) fn new(names: Vec<String>, ranges: usize, first_generation: u64) -> Self {
         Self {
             selection: GroupSelection { names, ..GroupSelection::default() },
             handlers: BTreeSet::new(),
             ranges: vec![
                 PartitionRange { generation: first_generation, ..PartitionRange::default() };
-                RANGES
+                ranges
             ],
-            format: FORMAT,
+            format: if ranges == RANGES { first_format() } else { FORMAT },
             unknown: UnknownFields::default(),
         }
     }
@@ -67,7 +69,11 @@ impl PartitionAssignment {
     /// Decodes a group's record. Returns `None` if it is damaged: another program may write the record.
     pub(super) fn decode(group: &str, content: &[u8]) -> Result<Option<Self>, NewerFormat> {
         RecordFormat::new("partition record", FORMAT).check(group, Codec::Json, content)?;
-        Ok(serde_json::from_slice(content).ok().filter(|record: &Self| record.ranges.len() == RANGES))
+        let is_whole = |record: &Self| match record.format {
+            FORMAT => KeyRange::is_count(record.ranges.len()),
+            _ => record.ranges.len() == RANGES,
+        };
+        Ok(serde_json::from_slice(content).ok().filter(is_whole))
     }
 
     /// Returns `true` if a member with these names can handle every event that the group reads.

@@ -1,6 +1,7 @@
 //! One node's part in a group: agrees with the others, through a record on NATS, who reads which range, and reads its own.
 
 mod newer_record;
+mod range_count;
 mod rollout;
 mod standby;
 
@@ -23,16 +24,21 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     assign::MembersView,
-    assignment::{PartitionAssignment, RANGES, first_generation},
+    assignment::{PartitionAssignment, first_generation},
     members::GroupMembers,
     membership::MemberPart,
 };
 use crate::{
-    base::{error::Error, subjects::ConsumerPartitions, task::spawn_owned},
+    base::{
+        error::Error,
+        subjects::{ConsumerPartitions, KeyRange, RANGES},
+        task::spawn_owned,
+    },
     consumer::{ConsumerCursor, EventConsumer, GroupSelection, SessionEnd},
     stores::NodeRecords,
     wire,
 };
+pub(crate) use range_count::default_ranges;
 
 /// The interval at which it looks whether all is as it should be, beside the times when it hears of a change.
 const LOOK: Duration = Duration::from_millis(500);
@@ -61,6 +67,7 @@ pub(crate) struct PartitionRebalancer {
     group: String,
     names: Vec<String>,
     handlers: BTreeSet<String>,
+    /// One for each range of the group. Until the group is known, their number is the choice for a new group.
     ranges: Vec<RangeReader>,
     ended: (mpsc::Sender<ReadingReport>, mpsc::Receiver<ReadingReport>),
     /// The record as it was last read, with its revision.
@@ -121,6 +128,7 @@ impl PartitionRebalancer {
         members: Arc<GroupMembers>,
         records: NodeRecords,
         group: String,
+        ranges: usize,
     ) -> Self {
         let mut names: Vec<_> = shared.spec.names.iter().map(|name| (*name).to_owned()).collect();
         names.sort();
@@ -135,7 +143,7 @@ impl PartitionRebalancer {
             records,
             group,
             names,
-            ranges: (0..RANGES).map(|_| RangeReader::default()).collect(),
+            ranges: (0..ranges).map(|_| RangeReader::default()).collect(),
             ended: mpsc::channel(RANGES),
             known: None,
             newer: None,
@@ -153,9 +161,8 @@ impl PartitionRebalancer {
     /// Runs until the node has left. `attached` hears of the first attach, or why there will be none.
     pub(crate) async fn run(mut self, replays: EventConsumer, attached: oneshot::Sender<Result<(), Error>>) {
         self.await_selection();
-        if !self.wait_for_readable_record().await {
-            return;
-        }
+        let Some(ranges) = self.wait_for_readable_record().await else { return };
+        self.use_ranges(ranges);
         let ((unkeyed_told, unkeyed_first), (replays_told, replays_first)) =
             (oneshot::channel(), oneshot::channel());
         let unkeyed = self.unkeyed.run(self.shared.clone(), unkeyed_told);
@@ -292,8 +299,8 @@ impl PartitionRebalancer {
     }
 
     /// The label that tells a range from the node's other consumers.
-    fn label(&self, range: usize) -> String {
-        format!("{}={range:02}", self.shared.name)
+    fn label(&self, index: usize) -> String {
+        format!("{}={}", self.shared.name, KeyRange { index, of: self.ranges.len() })
     }
 
     /// Brings the record to what it should be, and the readings to the record.
@@ -308,7 +315,9 @@ impl PartitionRebalancer {
             }
             let (revision, known) = match &self.known {
                 Some((revision, known)) => (*revision, known.clone()),
-                None => (0, PartitionAssignment::new(self.names.clone(), first_generation())),
+                None => {
+                    (0, PartitionAssignment::new(self.names.clone(), self.ranges.len(), first_generation()))
+                }
             };
             let plan = self.with_ends(known.clone()).planned(&self.view(), &self.names);
             if plan == known && self.known.is_some() {
@@ -364,7 +373,7 @@ impl PartitionRebalancer {
                 group = self.group,
                 "failed to decode the group's partition record; rewriting it"
             );
-            PartitionAssignment::new(self.names.clone(), first_generation())
+            PartitionAssignment::new(self.names.clone(), self.ranges.len(), first_generation())
         }))
     }
 
@@ -373,6 +382,9 @@ impl PartitionRebalancer {
         self.newer = stored.map(|(revision, _)| revision).filter(|_| record.is_none());
         if self.newer.is_none() {
             self.clear_record_problem();
+        }
+        if let Some((_, known)) = &record {
+            self.use_ranges(known.ranges.len());
         }
         let now = Instant::now();
         let names = |record: &Option<(u64, PartitionAssignment)>| {
@@ -440,8 +452,8 @@ impl PartitionRebalancer {
     fn begin(&mut self, range: usize, generation: u64, selection: GroupSelection) {
         let over = CancellationToken::new();
         let reader = EventConsumer {
-            name: format!("{}={range:02}={generation}", self.shared.name),
-            partitions: ConsumerPartitions::Range(range),
+            name: format!("{}={generation}", self.label(range)),
+            partitions: ConsumerPartitions::Range(KeyRange { index: range, of: self.ranges.len() }),
             over: Some(over.clone()),
             ..self.shared.clone()
         };

@@ -14,14 +14,14 @@ use super::{START_WAIT, Transport, no_name};
 use crate::{
     base::{
         error::Error,
-        subjects::{ConsumerPartitions, NodeSubjects, StreamSource},
+        subjects::{ConsumerPartitions, NodeSubjects, RANGES, StreamSource},
         task::spawn_owned,
     },
     connection::denied::DeniedSubject,
     consumer::{EventConsumer, Settling},
     dead_letters::max_deliver::MaxDeliverWatch,
     jobs::JobSupervisor,
-    partitions::{ConsumerGroups, GroupMembers, PartitionRebalancer},
+    partitions::{ConsumerGroups, GroupMembers, PartitionRebalancer, default_ranges},
     responder::{RequestResponder, discovery_responder::DiscoveryResponder},
     stores::NodeRecords,
 };
@@ -50,11 +50,16 @@ impl Transport {
         Ok(())
     }
 
-    /// Answers what is sent to this node by its id.
+    /// Answers what is sent to this node by its id. It subscribes name by name, so that permissions can keep other
+    /// services from listening.
     pub(super) async fn join_by_id(&self, serve: Arc<dyn Serve>) -> Result<(), TransportError> {
         let prefix = self.names()?.forwarded();
-        let member = self.member("forward", format!("{prefix}>"), Some(prefix.len()), serve)?;
-        self.begin_serving(member).await
+        for name in serve.forwarded_names().unwrap_or_else(|| vec![">"]) {
+            let subject = format!("{prefix}{name}");
+            self.begin_serving(self.member("forward", subject, Some(prefix.len()), Arc::clone(&serve))?)
+                .await?;
+        }
+        Ok(())
     }
 
     fn member(
@@ -116,6 +121,7 @@ impl Transport {
             }
             return Ok(());
         }
+        self.default_ranges.get_or_init(|| default_ranges(plan));
         self.server.starts.set(None);
         self.server.health.hold_for_start(plan.starts_now());
         let prepared = self.start_task(|done| groups.prepare(plan.clone(), done));
@@ -250,6 +256,7 @@ impl Transport {
         let tasks = &mut *self.tasks();
         tasks.members.get_or_insert_with(|| members.listen(Arc::clone(&self.server.link)));
         let records = NodeRecords::new(&self.server.link, &self.server.requests, &names.nodes_bucket());
-        Ok(PartitionRebalancer::new(shared, Arc::clone(members), records, group))
+        let ranges = self.config.group_ranges.or(self.default_ranges.get().copied()).unwrap_or(RANGES);
+        Ok(PartitionRebalancer::new(shared, Arc::clone(members), records, group, ranges))
     }
 }

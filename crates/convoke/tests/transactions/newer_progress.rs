@@ -167,7 +167,7 @@ async fn a_member_that_starts_on_a_newer_partition_record_handles_nothing_and_le
     ledger.post_both(0).await;
     ledger.group_has_each_once(1).await;
     node.stop().await;
-    let (today, later) = (ledger.partitions().await, json!({"format": 2, "shards": 128}));
+    let (today, later) = (ledger.partitions().await, json!({"format": 3, "shards": 128}));
     ledger.set_partitions(&later).await;
     ledger.mediator().publish(Jotted(1)).await.unwrap();
 
@@ -200,7 +200,7 @@ async fn a_running_member_stops_reading_when_its_partition_record_becomes_newer(
     ledger.group_has_each_once(1).await;
     let today = ledger.partitions().await;
     let mut later = today.clone();
-    later["format"] = 2.into(); // it still decodes, but means something else
+    later["format"] = 3.into(); // it still decodes, but means something else
     ledger.set_partitions(&later).await;
     reports_newer(&node, "partition record").await;
     let stream = ledger.jetstream().await.get_stream(EVENTS).await.unwrap();

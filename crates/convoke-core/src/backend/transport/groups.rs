@@ -77,6 +77,11 @@ impl GroupPlan {
             .map(|(stored, group)| (*stored, group.name, group.handlers.keys().copied().collect()))
     }
 
+    /// Returns `true` if the program has chosen edition 2027 or a later one.
+    pub fn is_2027(&self) -> bool {
+        self.is_strict
+    }
+
     pub fn is_trial(&self) -> bool {
         self.is_trial
     }

@@ -152,8 +152,8 @@ fn consumer_count(
         Finding::warning(about, format!("{count} of {limit} consumers exist"))
             .expected("below 80 %")
             .remedy(format!(
-                "raise {setting}, or remove unused consumers with `convoke prune`; at the limit, nodes fail at startup, \
-                 and a node that reconnects gets no events until there is room"
+                "raise {setting}, remove unused consumers with `convoke prune`, or lower `nats.group_ranges` for new \
+                 groups; at the limit, nodes fail at startup, and a node that reconnects gets no events until there is room"
             ))
             .named("nats.max_consumers")
     })

@@ -6,7 +6,7 @@ use async_nats::{ConnectOptions, ServerAddr};
 use convoke_core::backend::backoff::{Backoff, shortened};
 
 use super::{Auth, Config, STORAGE_MIN, Tls, credentials};
-use crate::base::error::Error;
+use crate::base::{error::Error, subjects::KeyRange};
 
 /// Requests that async-nats holds for the connection's task; while the server is away they wait there.
 const COMMANDS_MAX: usize = 2048;
@@ -35,6 +35,11 @@ impl Config {
         if self.storage_max.is_some_and(|bytes| bytes < STORAGE_MIN || i64::try_from(bytes).is_err()) {
             return Err(Error::config(
                 "`storage_max` of the NATS configuration is out of range: it must be at least \"64MiB\"",
+            ));
+        }
+        if !self.group_ranges.is_none_or(KeyRange::is_count) {
+            return Err(Error::config(
+                "`group_ranges` of the NATS configuration is out of range: use 1, 2, 4, 8 or 16",
             ));
         }
         if self.urls.is_empty() {

@@ -8,29 +8,35 @@ use tokio::time::sleep;
 use super::{BACKOFF, PartitionAssignment, PartitionRebalancer, RangeReaderState};
 
 impl PartitionRebalancer {
-    /// Waits until the group has no record of a newer release, before any consumer is attached. Returns `false` if the node
-    /// leaves first.
-    pub(super) async fn wait_for_readable_record(&self) -> bool {
+    /// Waits until the group has no record of a newer release, before any consumer is attached. Returns the number of its
+    /// ranges, or `None` if the node leaves first.
+    pub(super) async fn wait_for_readable_record(&self) -> Option<usize> {
         let (server, subject) = (&self.shared.server, self.shared.names.assignment_record(&self.group));
         let readable = async {
             let mut backoff = BACKOFF;
             while self.shared.streams_ready().await {
-                let found = self.records.latest(&subject).await;
-                match found
-                    .map(|found| found.map(|found| PartitionAssignment::decode(&self.group, &found.content)))
-                {
-                    Ok(Some(Err(newer))) => self.report_newer(&newer),
-                    Ok(_) => {
+                let found = self.records.latest(&subject).await.map(|found| {
+                    found.map_or(Ok(None), |found| PartitionAssignment::decode(&self.group, &found.content))
+                });
+                let ranges = match found {
+                    Ok(Ok(Some(record))) => Ok(Ok(record.ranges.len())),
+                    Ok(Ok(None)) => self.ranges_without_record().await.map(Ok),
+                    Ok(Err(newer)) => Ok(Err(newer)),
+                    Err(error) => Err(error),
+                };
+                match ranges {
+                    Ok(Ok(ranges)) => {
                         self.clear_record_problem();
-                        return true;
+                        return Some(ranges);
                     }
+                    Ok(Err(newer)) => self.report_newer(&newer),
                     Err(error) => server.health.consumer_waits(&self.shared.name, error.to_string()),
                 }
                 sleep(backoff.next_pause()).await;
             }
-            false
+            None
         };
-        server.work.leaving.run_until_cancelled(readable).await.unwrap_or(false)
+        server.work.leaving.run_until_cancelled(readable).await.flatten()
     }
 
     /// Ends the reading of ranges, of events without a key and of replays. A range that is read again gets a new generation.

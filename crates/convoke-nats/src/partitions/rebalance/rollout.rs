@@ -19,7 +19,7 @@ pub(super) struct Rollout {
     /// True if the group lacked one of this member's types or handlers when it joined.
     adds_work: bool,
     /// The ranges' generations when it first had them all. Consumers of lower generations skip those types.
-    generations: Option<Vec<u64>>,
+    pub(super) generations: Option<Vec<u64>>,
     /// The selection that the consumer of events without a key is known to follow.
     unkeyed: Option<GroupSelection>,
     /// Since when the record has had a range that waits for a member with some name, and the ranges' generations then.
