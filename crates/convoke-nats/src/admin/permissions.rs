@@ -3,7 +3,11 @@
 use std::{fmt, time::Duration};
 
 use bytes::Bytes;
-use convoke_core::{MessageKind, description::Description, health::Finding};
+use convoke_core::{
+    MessageKind,
+    description::{Description, Runs},
+    health::Finding,
+};
 use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 
@@ -23,6 +27,9 @@ const ANSWER_WAIT: Duration = Duration::from_secs(3);
 const NOBODY: &str = "convoke-doctor";
 /// Discovery requests of every kind.
 const DISCOVERY: &str = "$SRV.>";
+/// The wire names under which a follower hands the leader an enqueued command, and asks it for its status.
+const SETTLE: &str = "convoke.settle.v1";
+const ASK: &str = "convoke.ask.v1";
 /// The text that JetStream refuses whatever it is asked, and that would apply to nothing. Text that is no JSON counts
 /// as an empty request there, which purges a stream.
 const REFUSED: Bytes = Bytes::from_static(br#"{"filter":"convoke-doctor","seq":"none"}"#);
@@ -60,6 +67,10 @@ pub fn permissions(description: &Description) -> Result<Permissions, Error> {
     for handler in description.handlers.iter().filter(|handler| handler.kind != MessageKind::Event) {
         subscribe.push(names.request(handler.kind, &handler.name).ok_or_else(|| no_name(&handler.name))?);
     }
+    let mut led = description.handlers.iter().filter(|handler| handler.runs == Runs::Leader).peekable();
+    let settle = led.peek().map(|_| SETTLE);
+    let forwarded = led.map(|handler| handler.name.as_str()).chain(settle).chain([ASK]);
+    subscribe.extend(forwarded.map(|name| format!("{}{name}", of_any_node(&names).forwarded())));
     subscribe.extend(subscribed(&names));
     Ok(Permissions { service, inbox_prefix, publish: published(&names), subscribe })
 }
@@ -80,13 +91,17 @@ fn in_domain(subject: &str, domain: &str) -> Option<String> {
     Some(format!("{}.{rest}", api_prefix(Some(domain))))
 }
 
+fn of_any_node(names: &NodeSubjects) -> NodeSubjects {
+    NodeSubjects { service: "*".to_owned(), node: "*".to_owned(), ..names.clone() }
+}
+
 /// The subjects to which every node listens, whatever it handles.
 fn subscribed(names: &NodeSubjects) -> [String; 8] {
-    let any = NodeSubjects { service: "*".to_owned(), node: "*".to_owned(), ..names.clone() };
-    let forwarded = format!("{}>", any.forwarded()); // this also covers the requests of `convoke jobs`
+    let any = of_any_node(names);
+    let jobs = format!("{}v1", any.forwarded()); // the requests of `convoke jobs`
     let (questions, discovery) = (any.question(Some("*")), DISCOVERY.to_owned());
     let assignments = any.assignment_news("*");
-    [any.ping(), forwarded, any.node_news(), assignments, any.members(), any.claims(), questions, discovery]
+    [any.ping(), jobs, any.node_news(), assignments, any.members(), any.claims(), questions, discovery]
 }
 
 /// The subjects to which every node publishes, whatever it handles: a description does not say what handlers send.

@@ -1,4 +1,4 @@
-//! NATS keeps the promises of a transport, under exactly the permissions that are printed for a service. Each test has its
+//! NATS keeps the promises of a transport, under the permissions that are printed for a service. Each test has its
 //! own server and namespace.
 
 use std::{sync::Arc, time::Duration};
@@ -43,7 +43,9 @@ impl Fixture for Nats {
 
 async fn fixture(test: &str) -> Option<Nats> {
     let namespace = format!("conformance-{}", Uuid::now_v7().simple());
-    let permissions = permissions(&namespace);
+    let mut permissions = permissions(&namespace);
+    // The suite's responders do not say which names are forwarded to them.
+    permissions.subscribe.push(format!("{namespace}.node.*.forward.>"));
     let user = format!("{{ user: orders, password: secret\n{permissions}\n}}");
     let builder = NatsServer::builder().config_text(&format!("authorization: {{ users: [ {user} ] }}"));
     Some(Nats { server: builder.start_or_skip(test).await?, namespace, permissions })

@@ -13,6 +13,11 @@ pub trait Serve: Any + Send + Sync {
     ///
     /// The transport may poll the future once in its receive loop, and move it to a task if it is not ready.
     fn serve(&self, incoming: Incoming) -> BoxFuture<'static, Response>;
+
+    /// The wire names that [`serve_node`](super::Transport::serve_node) must receive. Default: `None`, for all names.
+    fn forwarded_names(&self) -> Option<Vec<&'static str>> {
+        None
+    }
 }
 
 /// A queue group to join.

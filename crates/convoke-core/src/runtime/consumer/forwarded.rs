@@ -31,6 +31,17 @@ impl Serve for ForwardedAnswer {
             }
         })
     }
+
+    fn forwarded_names(&self) -> Option<Vec<&'static str>> {
+        let infos = self.0.endpoints.values().map(|endpoint| &endpoint.info);
+        let mut names: Vec<_> =
+            infos.filter(|info| info.options.leader.is_some()).map(|info| info.name).collect();
+        if !names.is_empty() {
+            names.push(SETTLE);
+        }
+        names.push(ASK);
+        Some(names)
+    }
 }
 
 impl ForwardedAnswer {
