@@ -59,7 +59,7 @@
 //! |---|---|---|
 //! | `<service>__<node>` | `<NS>_EVENTS` | All events to one node, starting from its first start |
 //! | `<service>__group__<group>` | `<NS>_EVENTS` | Each unkeyed event to one node of the group, starting from the oldest |
-//! | `<service>__group__<group>=<range>=<generation>` | `<NS>_EVENTS` | Four partitions of keyed events to the node that owns them |
+//! | `<service>__group__<group>=<range>=<generation>` | `<NS>_EVENTS` | A range of partitions of keyed events to the node that owns it |
 //! | `<service>__<node>__view__<run>` | `<NS>_EVENTS` | All events to one process's views, starting from the oldest |
 //! | `any-service__command__<name>` | `<NS>_JOBS`, `<NS>_SCHEDULE` | Each enqueued command to one node that handles it. `~` replaces the dots in the name. |
 //! | `any-service__command__<name>=<service>` | `<NS>_REPLAY` | Each replayed command that this service dead-lettered, to one node that handles it |

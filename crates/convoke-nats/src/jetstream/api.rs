@@ -15,6 +15,10 @@ const API_TIMEOUT: Duration = Duration::from_secs(5);
 /// A question without an answer is asked again after this: what comes while a cluster chooses a leader never has one.
 const ASKED_AGAIN: Duration = Duration::from_secs(1);
 
+/// The remedy if [`ApiError::may_exceed_ha_assets`].
+pub(crate) const HA_ASSETS_FIX: &str = "a server has reached its `max_ha_assets`, or too few servers are up; raise that \
+    limit, or remove unused consumers with `convoke prune`";
+
 /// JetStream refused, or was not reached.
 #[derive(Debug)]
 pub(crate) enum ApiError {
@@ -88,6 +92,13 @@ impl ApiError {
             NO_PEERS => description.contains("insufficient storage") && !description.contains("peer offline"),
             code => [NO_STORAGE, ACCOUNT_FULL, STREAM_TOO_LARGE].contains(&code),
         }
+    }
+    /// Returns `true` for the errors that `max_ha_assets` causes. None of them names it, and an outage can cause them too.
+    pub(crate) fn may_exceed_ha_assets(&self) -> bool {
+        let Self::Answer(ApiErrorBody { description, .. }) = self else { return false };
+        ["insufficient resources", "system limit reached", "miscellaneous issue"]
+            .iter()
+            .any(|text| description.contains(text))
     }
     /// The server's limit, such as `1m0s`, if a stream's duplicate window exceeds it.
     pub(crate) fn duplicate_window_limit(&self) -> Option<&str> {

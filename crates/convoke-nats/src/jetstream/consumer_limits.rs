@@ -67,6 +67,11 @@ pub(crate) fn failure(vitals: &TransportVitals, stream: &str, name: &str, error:
              raise the server's `default_max_consumers` or the account's `max_consumers`"
         ),
         api::ACCOUNT_FULL => "raise the account's limits".to_owned(),
+        _ if error.may_exceed_ha_assets() => {
+            let error = Error::unavailable(format!("{text}: {}", api::HA_ASSETS_FIX));
+            vitals.limit_reached(&error);
+            return error;
+        }
         _ if error.is_temporary() => return Error::unavailable(text),
         _ => return Error::refused(text),
     };

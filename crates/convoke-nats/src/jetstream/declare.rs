@@ -285,6 +285,9 @@ pub(super) fn failed(action: &str, error: &ApiError) -> Error {
     if error.duplicate_window_limit().is_some() {
         return Error::limit(format!("{text}: {DUPLICATE_WINDOW_FIX}"));
     }
+    if error.may_exceed_ha_assets() {
+        return Error::unavailable(format!("{text}: {}", api::HA_ASSETS_FIX));
+    }
     if error.err_code() == api::NOT_CLUSTERED {
         return Error::refused(format!(
             "{text}: connect to a cluster of servers, or choose the profile `fast`"

@@ -1,10 +1,12 @@
 //! Events and enqueued commands: their order, retries and dead letters.
 
 mod dead;
+mod group_ranges;
 mod group_starts;
 mod jobs;
 mod last_node;
 mod letters;
+mod many_services;
 mod order;
 mod outages;
 mod partitions;
