@@ -7,6 +7,7 @@ pub(crate) mod health;
 pub(crate) mod incidents;
 pub(crate) mod lame_duck;
 mod optional_calls;
+pub(crate) mod pull_budget;
 pub(crate) mod request;
 pub(crate) mod stall;
 
@@ -26,9 +27,13 @@ use optional_calls::OptionalCalls;
 
 /// The interval at which the client's state is compared with what its events said; it drops events in a storm.
 const RECONCILE: Duration = Duration::from_millis(250);
-/// The time after which all subscriptions are made anew when one was denied: the server does not say when it would
-/// allow it.
+/// The time after which all subscriptions are made anew when one was denied or over the limit: the server does not
+/// say when it would allow it.
 const DENIED_AGAIN: Duration = Duration::from_secs(15);
+/// The time that a new connection's subscriptions get to be rejected again, so that health does not flap.
+const RESUBSCRIBED_WITHIN: Duration = Duration::from_secs(2);
+/// The server's error for a subscription over its limit. It drops the subscription, and keeps the connection.
+const TOO_MANY_SUBSCRIPTIONS: &str = "maximum subscriptions exceeded";
 /// Longest answer of a server to a JetStream request made through [`ServerConnection::jetstream`].
 const API_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -60,6 +65,10 @@ pub(crate) struct LinkState {
     lame_duck: bool,
     /// The subjects that the server denied on this connection.
     pub(crate) denied: BTreeSet<DeniedSubject>,
+    /// True if the server rejected a subscription of this connection because of its limit.
+    over_limit: bool,
+    /// The time of the last connection that followed such a one.
+    resubscribed: Option<Instant>,
 }
 
 impl LinkState {
@@ -200,6 +209,12 @@ impl ServerConnection {
         self.state.borrow().denied.clone()
     }
 
+    /// Returns `true` if the server's limit keeps this connection from having all its subscriptions.
+    pub(crate) fn lacks_subscriptions(&self) -> bool {
+        let state = self.state.borrow();
+        state.over_limit || state.resubscribed.is_some_and(|at| at.elapsed() < RESUBSCRIBED_WITHIN)
+    }
+
     /// Waits until the server denies a subject that is meant. It may have done so before.
     pub(crate) async fn denial(&self, is_meant: impl Fn(&DeniedSubject) -> bool) -> DeniedSubject {
         let mut state = self.watch();
@@ -260,6 +275,7 @@ fn note(state: &watch::Sender<LinkState>, troubles: &RecentIncidents, event: Eve
             state.connected = true;
             (state.trouble, state.attempts) = (None, None);
             state.denied.clear(); // it is asked anew
+            state.resubscribed = std::mem::take(&mut state.over_limit).then(Instant::now);
         }),
         Event::Disconnected => state.send_modify(|state| {
             state.connected = false;
@@ -283,6 +299,11 @@ fn note(state: &watch::Sender<LinkState>, troubles: &RecentIncidents, event: Eve
                 "messages were dropped because they were not read fast enough: add nodes, or processors to this one",
             );
         }
+        Event::ServerError(ServerError::Other(text)) if text.eq_ignore_ascii_case(TOO_MANY_SUBSCRIPTIONS) => {
+            if state.send_if_modified(|state| !std::mem::replace(&mut state.over_limit, true)) {
+                tracing::warn!(fix = health::SUBSCRIPTIONS_FIX, "NATS rejected a subscription: too many");
+            }
+        }
         Event::ServerError(ref error) => {
             tracing::warn!(%error, "the NATS server reported an error");
             if let Some(denied) = denial(&event) {
@@ -301,7 +322,7 @@ async fn reconcile(link: Weak<ServerConnection>) {
     let mut denied_since = None;
     loop {
         let Some(link) = link.upgrade() else { return };
-        if link.state.borrow().denied.iter().any(|denied| denied.subscribe) {
+        if link.lacks_subscriptions() || link.state.borrow().denied.iter().any(|denied| denied.subscribe) {
             let since = *denied_since.get_or_insert_with(Instant::now);
             if since.elapsed() >= DENIED_AGAIN {
                 denied_since = None;

@@ -39,7 +39,7 @@ pub(crate) use room::{DeadLetterRoom, DeadLetterWatch};
 
 /// Most letters and bytes that one look asks for.
 const BATCH_MAX: usize = 256;
-const BATCH_BYTES_MAX: u64 = 8 * 1024 * 1024;
+const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Letters that one call looks at for those that match; the rest is for the next call.
 const SCAN_MAX: usize = 10_000;
 
@@ -149,6 +149,7 @@ impl DeadLetters {
         let client = self.server.link.client();
         let inbox = client.new_inbox();
         let late = |_| TransportError::from(TransportErrorKind::TimedOut);
+        let _loan = timeout_at(by, self.server.pulls.borrow(BATCH_BYTES_MAX)).await.map_err(late)?;
         let mut answers = timeout_at(by, client.subscribe(inbox.clone()))
             .await
             .map_err(late)?

@@ -2,7 +2,7 @@
 pub(crate) mod api;
 pub(crate) mod clock;
 pub(crate) mod consumer_limits;
-mod consumers;
+pub(crate) mod consumers;
 pub(crate) mod declare;
 pub(crate) mod diff;
 pub(crate) mod dry_run;

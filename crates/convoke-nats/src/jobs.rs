@@ -87,6 +87,15 @@ impl JobState {
         self.handled.get()?.get(consumer).copied()
     }
 
+    /// Returns a pattern, such as `orders.>`, that matches the node's commands and few of other services.
+    pub(crate) fn pattern(&self) -> String {
+        let commands = || self.handled.get().into_iter().flat_map(HashMap::values);
+        let first = commands().next().unwrap_or(&"");
+        let mut prefixes = first.rmatch_indices('.').map(|(dot, _)| &first[..=dot]);
+        let common = prefixes.find(|prefix| commands().all(|command| command.starts_with(prefix)));
+        format!("{}>", common.unwrap_or(""))
+    }
+
     pub(crate) fn attached(&self, queue: &JobQueue) {
         if self.unread.lock().remove(queue).is_some() {
             tracing::info!(command = queue.command, "enqueued commands are being read");

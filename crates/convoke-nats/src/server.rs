@@ -10,10 +10,11 @@ use crate::{
     connection::{
         ServerConnection,
         health::{ServerStanding, TransportVitals},
+        pull_budget::PullBudget,
         request::RequestInbox,
     },
     consumer::GroupStarts,
-    jetstream::{clock::BrokerClock, stream_limits::StreamLimits},
+    jetstream::{clock::BrokerClock, consumers::ConsumerListings, stream_limits::StreamLimits},
     jobs::JobState,
     publisher::StreamPublisher,
 };
@@ -30,6 +31,9 @@ pub(crate) struct ServerAccess {
     pub(crate) limits: Arc<StreamLimits>,
     pub(crate) clock: Arc<BrokerClock>,
     pub(crate) starts: GroupStarts,
+    pub(crate) listings: Arc<ConsumerListings>,
+    /// In an `Arc`, because a clone of the budget takes a share of it.
+    pub(crate) pulls: Arc<PullBudget>,
     _lame_duck: Arc<AbortOnDropHandle<()>>,
 }
 
@@ -55,6 +59,8 @@ impl ServerAccess {
             limits: Arc::default(),
             clock: Arc::default(),
             starts: GroupStarts::new(),
+            listings: Arc::default(),
+            pulls: Arc::new(PullBudget::new()),
         })
     }
 

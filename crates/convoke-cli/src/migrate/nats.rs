@@ -54,7 +54,8 @@ impl NatsMigration {
     ) -> Result<Self, CommandFailure> {
         let transport = settings::connect(settings).await?;
         transport.client_of(&settings.namespace)?; // checks the name
-        let server = Server::new(transport, progress.is_dry_run());
+        let has_domain = settings.nats.as_ref().is_some_and(|nats| nats.domain.is_some());
+        let server = Server::new(transport, has_domain, progress.is_dry_run());
         let namespace = Namespace { server, name: settings.namespace.clone() };
         let others = namespace.others_in_format_1().await?;
         if let Some(other) = others.first()

@@ -8,6 +8,7 @@ mod nodes;
 mod raft_groups;
 mod server;
 mod stream;
+mod subscriptions;
 
 use std::{sync::Arc, time::Duration};
 
@@ -122,6 +123,7 @@ async fn examine(config: &Config, stores: &StoresConfig) -> Result<Vec<Finding>,
         findings.extend(nodes::examine(&inbox, &names).await);
     }
     findings.extend(jobs::examine(&link, &inbox, &names, &there).await?);
+    findings.extend(subscriptions::examine(&link, &inbox, &names).await?);
     Ok(findings)
 }
 

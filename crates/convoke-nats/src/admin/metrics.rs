@@ -1,23 +1,18 @@
 //! The metrics of a transport: what went wrong, and what lies in the streams.
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use convoke_core::backend::{sync::Mutex, telemetry::metrics_enabled};
+use convoke_core::backend::{sync::Mutex, telemetry::metrics_enabled, transport::TransportError};
 use opentelemetry::{
     KeyValue,
     metrics::{AsyncInstrument, Meter},
 };
-use serde::Deserialize;
-use serde_json::json;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
-    admin::backlog::unacknowledged,
-    base::{
-        subjects::{NodeSubjects, StreamSource},
-        task::spawn_owned,
-    },
-    jetstream::api::ApiError,
+    admin::backlog::by_consumer,
+    base::{subjects::NodeSubjects, task::spawn_owned},
+    jetstream::stream_reader::StreamReader,
     server::ServerAccess,
 };
 
@@ -85,36 +80,12 @@ fn gauge(
     meter.u64_observable_gauge(metric).with_description(about).with_callback(observe).build();
 }
 
-#[derive(Deserialize)]
-struct DeadLetterStream {
-    state: DeadLetterState,
-}
-
-#[derive(Deserialize)]
-struct DeadLetterState {
-    /// By subject. The server leaves it out when there are none.
-    #[serde(default)]
-    subjects: Option<BTreeMap<String, u64>>,
-}
-
-/// Asks the server what waits, again and again. While it does not answer, the last answer stands.
+/// Asks the server what waits, again and again. While the backlog is unknown, it has no series.
 async fn ask(server: ServerAccess, names: NodeSubjects, waiting: MessageCounts, dead: MessageCounts) {
-    let streams =
-        [StreamSource::Events, StreamSource::Jobs, StreamSource::Due].map(|source| names.stream(source));
-    let mut by_stream = [const { BTreeMap::new() }; 3];
     let mut early_looks = EARLY_LOOKS;
     loop {
-        for (stream, counts) in streams.iter().zip(&mut by_stream) {
-            if let Ok(found) = unacknowledged(&server, stream, &names.service).await {
-                *counts = found;
-            }
-        }
-        // The consumers of commands that were due later have the name of those of the others.
-        let mut all = BTreeMap::new();
-        for (name, count) in by_stream.iter().flatten() {
-            *all.entry(name.clone()).or_default() += count;
-        }
-        *waiting.lock() = all;
+        let found = by_consumer(&server, &names).await;
+        *waiting.lock() = found.unwrap_or_default();
         if let Ok(found) = dead_letters(&server, &names).await {
             *dead.lock() = found;
         }
@@ -128,12 +99,11 @@ async fn ask(server: ServerAccess, names: NodeSubjects, waiting: MessageCounts, 
 async fn dead_letters(
     server: &ServerAccess,
     names: &NodeSubjects,
-) -> Result<BTreeMap<String, u64>, ApiError> {
-    let (verb, subject) = (format!("STREAM.INFO.{}", names.dead_stream()), names.dead(""));
-    let filter = json!({ "subjects_filter": format!("{subject}>") });
-    let stream: DeadLetterStream = server.requests.api(&verb, &filter).await?;
+) -> Result<BTreeMap<String, u64>, TransportError> {
+    let (stream, subject) = (StreamReader::new(&server.requests, names.dead_stream()), names.dead(""));
+    let usage = stream.usage(Some(&format!("{subject}>")), Instant::now() + ASK_EVERY).await?;
     let mut found = BTreeMap::new();
-    for (at, count) in stream.state.subjects.unwrap_or_default() {
+    for (at, count) in usage.state.subjects {
         let name = at.strip_prefix(&subject).filter(|_| found.len() < NAMES_MAX).unwrap_or("other");
         *found.entry(name.to_owned()).or_default() += count;
     }

@@ -17,6 +17,10 @@ use tokio::{
 
 use crate::{base::error::Error, connection::ServerConnection};
 
+/// The remedy if the server rejects subscriptions because of their number.
+pub(crate) const SUBSCRIPTIONS_FIX: &str =
+    "raise the server's `max_subscriptions`, or `subs` of the account or user";
+
 /// The state in which the server was last seen.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum ServerStanding {
@@ -135,6 +139,11 @@ impl TransportVitals {
         }
         if let Some(denied) = link.denied().iter().find(|denied| denied.subscribe) {
             return TransportHealth::Down(denied.to_string());
+        }
+        if link.lacks_subscriptions() {
+            return TransportHealth::Down(format!(
+                "NATS allows this node too few subscriptions: {SUBSCRIPTIONS_FIX}; `convoke doctor` says how many it needs"
+            ));
         }
         match standing {
             ServerStanding::Ready | ServerStanding::Silent(_) => self.serving(),

@@ -1,30 +1,158 @@
-use std::time::Duration;
+//! Asks a consumer for messages, within the limits of its handlers and of the connection's budget.
 
-use async_nats::Message;
-use bytes::Bytes;
+use std::{sync::Arc, time::Duration};
+
+use async_nats::{Message, PublishError, Subject};
 use serde_json::json;
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::{
+    base::task::spawn_owned,
+    connection::{
+        fire::post_asking,
+        pull_budget::{PullBudget, REQUESTS_PER_SHARE},
+        request::RequestInbox,
+    },
+    jetstream::declare::nanos,
+    server::ServerAccess,
+    wire,
+};
+
 /// The time for which the server keeps a request for events.
 const EXPIRES: Duration = Duration::from_secs(30);
 /// The interval at which it says that it is there while it has nothing.
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(2);
 /// Most events asked for at once: what lies in our buffers is lost time for others when we leave.
 const BATCH_MAX: usize = 256;
-/// Most bytes that one request may bring, or twice the largest event.
-const BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// The least that is borrowed for messages that are too large for a consumer's share.
+const LOAN_BYTES_MIN: usize = 2 * 1024 * 1024;
+/// The time for which the server keeps such a request. It waits only if another node took the messages.
+const LOAN_EXPIRES: Duration = Duration::from_millis(500);
+/// The longest time that its messages may then take to arrive before the loan is returned anyway.
+const LOAN_TRANSFER_MAX: Duration = Duration::from_secs(30);
+
+/// The requests of one consumer.
+pub(super) struct Puller {
+    requests: Arc<RequestInbox>,
+    next: Subject,
+    inbox: Subject,
+    planner: PullPlanner,
+    budget: PullBudget,
+    /// The bytes that open requests may still bring.
+    open_bytes: usize,
+    /// The limit of the last request.
+    last_bytes: usize,
+    /// The limit that the next request needs, if a message was too large for the last one.
+    needed_bytes: Option<usize>,
+    /// The messages that waited behind the last delivery.
+    waiting: u64,
+    /// The task that borrows for a request, and sends it.
+    loan: Option<AbortOnDropHandle<()>>,
+}
+
+impl Puller {
+    /// `name` is `<stream>.<consumer>`.
+    pub(super) fn new(server: &ServerAccess, name: &str, inbox: Subject, batch_max: Option<usize>) -> Self {
+        Self {
+            next: server.link.api_subject(&format!("CONSUMER.MSG.NEXT.{name}")).into(),
+            budget: PullBudget::clone(&server.pulls),
+            requests: Arc::clone(&server.requests),
+            planner: PullPlanner { outstanding: 0, server_batch_max: batch_max },
+            inbox,
+            open_bytes: 0,
+            last_bytes: 0,
+            needed_bytes: None,
+            waiting: 0,
+            loan: None,
+        }
+    }
+
+    /// Asks for more, if `in_flight_max` and the budget allow it. Returns `true` if it did.
+    pub(super) fn ask(&mut self, in_flight: usize, in_flight_max: usize) -> Result<bool, PublishError> {
+        let is_spent = self.open_bytes > (REQUESTS_PER_SHARE - 1) * self.last_bytes;
+        if self.outstanding() == 0 {
+            self.loan = None;
+        } else if is_spent || self.loan.is_some() || self.needed_bytes.is_some() {
+            return Ok(false);
+        }
+        // A loan covers only messages that are there, so that it is returned as soon as they have arrived.
+        let known = self.needed_bytes.and_then(|_| usize::try_from(self.waiting.max(1)).ok());
+        let limit = known.map_or(in_flight_max, |known| in_flight_max.min(in_flight.saturating_add(known)));
+        let Some(batch) = self.planner.wanted(in_flight, limit) else { return Ok(false) };
+        let needed = self.needed_bytes.take();
+        let bytes = needed.unwrap_or_else(|| self.budget.request_bytes());
+        (self.open_bytes, self.last_bytes) = (self.open_bytes + bytes, bytes);
+        if needed.is_some() {
+            self.borrow_and_ask(batch, bytes);
+        } else {
+            let (expires, beat) = (nanos(EXPIRES), nanos(HEARTBEAT));
+            let body =
+                json!({"batch": batch, "max_bytes": bytes, "expires": expires, "idle_heartbeat": beat});
+            post_asking(self.requests.link().client(), &self.next, &self.inbox, body.to_string().into())?;
+        }
+        Ok(true)
+    }
+
+    /// A task returns the loan, because a reader may be left unread for any time.
+    fn borrow_and_ask(&mut self, batch: usize, bytes: usize) {
+        let body = json!({"batch": batch, "max_bytes": bytes, "expires": nanos(LOAN_EXPIRES)}).to_string();
+        let (requests, budget) = (Arc::clone(&self.requests), self.budget.clone());
+        let (next, inbox) = (self.next.clone(), self.inbox.clone());
+        self.loan = Some(spawn_owned(async move {
+            let _loan = budget.borrow(bytes).await;
+            drop(post_asking(requests.link().client(), &next, &inbox, body.into())); // else the server stays silent
+            sleep(LOAN_EXPIRES).await;
+            drop(requests.barrier(Instant::now() + LOAN_TRANSFER_MAX).await); // it returns behind the messages
+        }));
+    }
+
+    /// Returns `true` while a request waits for a loan or uses one. The server's silence means nothing then.
+    pub(super) fn is_borrowing(&self) -> bool {
+        self.loan.as_ref().is_some_and(|task| !task.is_finished())
+    }
+
+    /// Notes a delivery of this length, with `waiting` messages behind it.
+    pub(super) fn arrived(&mut self, bytes: usize, waiting: u64) {
+        self.planner.arrived();
+        self.waiting = waiting;
+        self.close(bytes);
+    }
+
+    /// Notes the status that ends a request.
+    pub(super) fn ended(&mut self, status: &Message) {
+        let left = |header| wire::number(status, header).and_then(|left| usize::try_from(left).ok());
+        self.planner.ended(left("Nats-Pending-Messages"));
+        let bytes = left("Nats-Pending-Bytes").unwrap_or(self.open_bytes);
+        // The next message is larger than what was left. If that was little, the same limit will do again.
+        if is_too_small(status) && bytes >= self.last_bytes / 2 {
+            self.needed_bytes = Some(bytes.saturating_mul(2).max(LOAN_BYTES_MIN));
+        }
+        self.close(bytes);
+    }
+
+    fn close(&mut self, bytes: usize) {
+        self.open_bytes = self.open_bytes.saturating_sub(bytes);
+        if self.open_bytes == 0 {
+            self.planner.ended(None); // a request that has brought exactly its bytes ends without a status
+        }
+    }
+
+    pub(super) fn outstanding(&self) -> usize {
+        self.planner.outstanding
+    }
+}
 
 /// Decides when to ask for more events, and for how many.
 #[derive(Debug, Default)]
-pub(super) struct PullPlanner {
+struct PullPlanner {
     outstanding: usize,
     server_batch_max: Option<usize>,
 }
 
 impl PullPlanner {
-    pub(super) fn new(server_batch_max: Option<usize>) -> Self {
-        Self { outstanding: 0, server_batch_max }
-    }
     /// The number of events to ask for now, when at most `in_flight_max` may be in flight or on their way.
-    pub(super) fn wanted(&mut self, in_flight: usize, in_flight_max: usize) -> Option<usize> {
+    fn wanted(&mut self, in_flight: usize, in_flight_max: usize) -> Option<usize> {
         let batch_max = self.server_batch_max.map_or(BATCH_MAX, |max| max.min(BATCH_MAX));
         let free = in_flight_max.saturating_sub(in_flight + self.outstanding).min(batch_max);
         // few large requests cost the server less than many small ones
@@ -35,31 +163,22 @@ impl PullPlanner {
             free
         })
     }
-    pub(super) fn arrived(&mut self) {
+    fn arrived(&mut self) {
         self.outstanding = self.outstanding.saturating_sub(1);
     }
     /// A request ended with so many events unsent; without a number, all of them.
-    pub(super) fn ended(&mut self, unsent: Option<usize>) {
+    fn ended(&mut self, unsent: Option<usize>) {
         self.outstanding = self.outstanding.saturating_sub(unsent.unwrap_or(usize::MAX));
     }
-    pub(super) fn outstanding(&self) -> usize {
-        self.outstanding
-    }
-}
-
-pub(super) fn request(events: usize, event_bytes_max: u32) -> Bytes {
-    let bytes = BYTES_MAX.max(2 * u64::from(event_bytes_max));
-    let nanos = |duration: Duration| u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
-    json!({"batch": events, "max_bytes": bytes, "expires": nanos(EXPIRES), "idle_heartbeat": nanos(HEARTBEAT)}).to_string().into()
 }
 
 /// A request that ended because it brought as many bytes or events as it may.
-pub(super) fn is_complete(message: &Message) -> bool {
-    message.description.as_deref().is_some_and(|text| text.contains("MaxBytes") || text == "Batch Completed")
+pub(super) fn is_complete(status: &Message) -> bool {
+    is_too_small(status) || status.description.as_deref() == Some("Batch Completed")
 }
 
-pub(super) fn unsent(message: &Message) -> Option<usize> {
-    message.headers.as_ref()?.get("Nats-Pending-Messages")?.as_str().parse().ok()
+fn is_too_small(status: &Message) -> bool {
+    status.description.as_deref() == Some("Message Size Exceeds MaxBytes")
 }
 
 #[cfg(test)]
@@ -74,7 +193,7 @@ mod tests {
         (0..40).for_each(|_| pull.arrived());
         assert_eq!(pull.wanted(40, 64), None, "40 in flight and 24 on their way");
         assert_eq!(pull.wanted(20, 64), Some(20));
-        assert_eq!(pull.outstanding(), 44);
+        assert_eq!(pull.outstanding, 44);
     }
 
     #[test]

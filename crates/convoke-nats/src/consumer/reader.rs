@@ -24,14 +24,14 @@ use uuid::Uuid;
 use super::{
     ConsumerInfo, declaration,
     delivery::DeliveryInfo,
-    pull::{self, PullPlanner},
+    pull::{self, Puller},
 };
 use crate::{
     base::{
         config::Config,
         subjects::{NodeSubjects, StreamSource},
     },
-    connection::{LinkState, fire::post_asking},
+    connection::LinkState,
     jetstream::{consumer_limits, event_index::EventIndex},
     server::ServerAccess,
     wire,
@@ -46,11 +46,8 @@ pub(crate) struct PositionReader {
     consumer: OwnedConsumer,
     names: NodeSubjects,
     epoch: u64,
-    event_bytes_max: u32,
-    inbox: Subject,
-    next: Subject,
     subscriber: Subscriber,
-    pull: PullPlanner,
+    pull: Puller,
     link: watch::Receiver<LinkState>,
     /// The connection's breaks when the reader was opened.
     breaks: u64,
@@ -92,18 +89,16 @@ impl PositionReader {
         // In this order, a stream that was recreated in between has taken the consumer with it.
         let epoch = EventIndex { requests: &server.requests, names }.info().await.map_err(lost)?.epoch();
         let inbox = Subject::from(server.link.client().new_inbox());
+        let batch_max = consumer_limits::batch_max(&info.config);
         Ok(Self {
             subscriber: server.link.client().subscribe(inbox.clone()).await.map_err(lost)?,
-            next: server.link.api_subject(&format!("CONSUMER.MSG.NEXT.{stream}.{name}")).into(),
-            pull: PullPlanner::new(consumer_limits::batch_max(&info.config)),
+            pull: Puller::new(server, &format!("{stream}.{name}"), inbox, batch_max),
             names: names.clone(),
-            event_bytes_max: config.events.event_bytes_max,
             delivered: 0,
             heard: Instant::now(),
             failure: None,
             consumer,
             epoch,
-            inbox,
             link,
             breaks,
         })
@@ -134,18 +129,21 @@ impl PositionReader {
                 biased;
                 message = self.subscriber.next() => events.extend(self.receive(message)?),
                 changed = self.link.changed() => changed.map_err(|_| "the connection was closed")?,
-                () = sleep_until(self.heard + SILENCE_MAX) => return Err("the server is not responding".into()),
+                () = sleep_until(self.heard + SILENCE_MAX) => if self.pull.is_borrowing() {
+                    self.heard = Instant::now();
+                } else {
+                    return Err("the server is not responding".into());
+                },
                 () = sleep_until(deadline) => return Ok(events),
             }
         }
     }
 
     fn ask_for_more(&mut self) -> Result<(), String> {
-        let Some(count) = self.pull.wanted(0, READ_AHEAD) else { return Ok(()) };
-        self.heard = Instant::now();
-        let request = pull::request(count, self.consumer.server.limits.message_bytes(self.event_bytes_max));
-        post_asking(self.consumer.server.link.client(), &self.next, &self.inbox, request)
-            .map_err(|error| error.to_string())
+        if self.pull.ask(0, READ_AHEAD).map_err(|error| error.to_string())? {
+            self.heard = Instant::now();
+        }
+        Ok(())
     }
 
     /// Takes an event or a status from the server. `None` stands for the end of the subscription.
@@ -156,7 +154,7 @@ impl PositionReader {
             // The reply subject names no sender.
             let delivery = message.reply.take().and_then(|ack| DeliveryInfo::read(&ack));
             let delivery = delivery.ok_or("a message did not come from the stream")?;
-            self.pull.arrived();
+            self.pull.arrived(message.length, delivery.waiting);
             self.delivered += 1;
             self.expect_delivered(delivery.number)?;
             // It is not unreadable, which a caller may skip. The events before it are still returned.
@@ -173,10 +171,8 @@ impl PositionReader {
                     self.expect_delivered(number)?;
                 }
             }
-            StatusCode::NOT_FOUND | StatusCode::TIMEOUT => self.pull.ended(pull::unsent(&message)),
-            StatusCode::REQUEST_TERMINATED if pull::is_complete(&message) => {
-                self.pull.ended(pull::unsent(&message))
-            }
+            StatusCode::NOT_FOUND | StatusCode::TIMEOUT => self.pull.ended(&message),
+            StatusCode::REQUEST_TERMINATED if pull::is_complete(&message) => self.pull.ended(&message),
             _ => {
                 let why = message.description.as_deref().unwrap_or("it does not exist");
                 return Err(format!("the server ended the consumer: {why}"));

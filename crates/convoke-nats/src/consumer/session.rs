@@ -6,7 +6,7 @@ mod progress;
 
 use std::{borrow::Cow, collections::VecDeque, pin::pin, sync::atomic::Ordering, time::Duration};
 
-use async_nats::{Message, StatusCode, Subject, Subscriber};
+use async_nats::{Message, StatusCode, Subscriber};
 use convoke_core::backend::transport::{InFlightWindow, Incoming};
 use futures_util::future::Fuse;
 use tokio::time::{Instant, interval_at, sleep, timeout};
@@ -20,11 +20,7 @@ use crate::{
         inline::{InlinePoll, ready_messages},
         subjects::StreamSource,
     },
-    connection::{
-        drain::leave,
-        fire::{post, post_asking},
-        incidents::IncidentKind,
-    },
+    connection::{drain::leave, fire::post, incidents::IncidentKind},
 };
 
 /// Longest wait for room in the client's queue.
@@ -55,9 +51,7 @@ struct ConsumerSession<'a> {
     consumer: &'a EventConsumer,
     cursor: &'a mut ConsumerCursor,
     attached: AttachedConsumer,
-    inbox: Subject,
-    next: Subject,
-    pull: pull::PullPlanner,
+    pull: pull::Puller,
     inline: InlinePoll,
     silence: ServerSilence,
     tick: Duration,
@@ -115,11 +109,9 @@ impl<'a> ConsumerSession<'a> {
         let ack_wait =
             attached.ack_wait.unwrap_or(Duration::MAX).max(ACK_WAIT_MIN).min(consumer.config.ack_wait);
         let tick = (ack_wait / 3).min(pull::HEARTBEAT);
-        let next = format!("CONSUMER.MSG.NEXT.{}.{}", consumer.names.stream(consumer.source), attached.name);
+        let name = format!("{}.{}", consumer.names.stream(consumer.source), attached.name);
         Self {
-            inbox: attached.inbox.as_str().into(),
-            next: consumer.server.link.api_subject(&next).into(),
-            pull: pull::PullPlanner::new(attached.batch_max),
+            pull: pull::Puller::new(&consumer.server, &name, (&*attached.inbox).into(), attached.batch_max),
             inline: InlinePoll::default(),
             silence: ServerSilence::new(tick, Instant::now()),
             tick,
@@ -188,6 +180,9 @@ impl<'a> ConsumerSession<'a> {
                         return SessionEnd::Lost("the checkpoint has moved back".into());
                     }
                     self.look_up();
+                    if self.pull.is_borrowing() {
+                        self.silence.heard(Instant::now());
+                    }
                     if self.silence.lasts(Instant::now()) && self.pull.outstanding() > 0 {
                         return SessionEnd::Lost("the server is not responding".into());
                     }
@@ -213,21 +208,10 @@ impl<'a> ConsumerSession<'a> {
             None => self.consumer.spec.in_flight_max.max(1),
         };
         let limit = room.map_or(limit, |room| limit.min(in_flight.saturating_add(room)));
-        let Some(events) = self.pull.wanted(in_flight, limit) else {
-            return;
-        };
-        let EventConsumer { server, config, source, .. } = self.consumer;
-        let bytes_max = match source {
-            StreamSource::Events => config.events.event_bytes_max,
-            StreamSource::Jobs | StreamSource::Due => config.jobs.job_bytes_max,
-            StreamSource::Replays | StreamSource::MaxDeliver => {
-                config.events.event_bytes_max.max(config.jobs.job_bytes_max)
-            }
-        };
-        let request = pull::request(events, server.limits.message_bytes(bytes_max));
-        self.silence.heard(Instant::now());
         // If the request is lost, the server's heartbeats stop and the consumer attaches again.
-        drop(post_asking(server.link.client(), &self.next, &self.inbox, request));
+        if self.pull.ask(in_flight, limit).unwrap_or(true) {
+            self.silence.heard(Instant::now());
+        }
     }
 
     /// Takes a message and those that are ready behind it, and saves one checkpoint for their events. Returns an end if the
@@ -257,10 +241,8 @@ impl<'a> ConsumerSession<'a> {
                 }
                 self.note_heartbeat(message);
             }
-            StatusCode::NOT_FOUND | StatusCode::TIMEOUT => self.pull.ended(pull::unsent(message)),
-            StatusCode::REQUEST_TERMINATED if pull::is_complete(message) => {
-                self.pull.ended(pull::unsent(message))
-            }
+            StatusCode::NOT_FOUND | StatusCode::TIMEOUT => self.pull.ended(message),
+            StatusCode::REQUEST_TERMINATED if pull::is_complete(message) => self.pull.ended(message),
             StatusCode::REQUEST_TERMINATED => {
                 let why = message.description.as_deref().unwrap_or("no reason given");
                 if why.starts_with("Exceeded") {

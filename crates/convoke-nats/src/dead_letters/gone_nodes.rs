@@ -30,8 +30,6 @@ use crate::{
 const PING_TIMEOUT: Duration = Duration::from_millis(500);
 /// The most pings in flight.
 const PINGS_MAX: usize = 64;
-/// The most pages of consumer names that are read. The server returns 1,024 per page.
-const PAGES_MAX: usize = 100;
 /// The deadline of one step.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -182,7 +180,7 @@ fn entry<'a>(
 }
 
 async fn consumer_names(requests: &RequestInbox, stream: &str) -> Result<Vec<String>, Error> {
-    let names = requests.list_consumers(&format!("CONSUMER.NAMES.{stream}"), PAGES_MAX).await;
+    let names = requests.consumer_names(stream).await;
     names.map_err(|error| Error::unavailable(format!("failed to list the consumers of {stream}: {error}")))
 }
 

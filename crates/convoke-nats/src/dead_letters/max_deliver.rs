@@ -25,7 +25,7 @@ use crate::{
     jetstream::{
         api::{self, ApiError},
         declare::StreamInfo,
-        stream_reader::{FoundMessage, StoredMessage},
+        stream_reader::StoredMessage,
     },
     jobs::{SERVICE_METADATA, is_command_consumer},
     server::ServerAccess,
@@ -120,13 +120,11 @@ impl MaxDeliverWatch {
         owner: &MessageOwner<'_>,
     ) -> Result<Option<DeadLetter>, ApiError> {
         let MaxDeliverAdvisory { stream, stream_seq: sequence, .. } = advisory;
-        let (verb, body) = (format!("STREAM.MSG.GET.{stream}"), json!({"seq": sequence}));
-        let found = self.server.requests.api_if_exists::<FoundMessage>(&verb, &body, &api::NO_SUCH_MESSAGE);
-        let Some(found) = found.await? else { return Ok(None) };
+        let found = self.server.requests.get(stream, &json!({"seq": sequence})).await?;
+        let Some(StoredMessage { message, time, .. }) = found else { return Ok(None) };
         let info =
             self.server.requests.api::<StreamInfo>(&format!("STREAM.INFO.{stream}"), &Value::Null).await?;
         let position = Position { epoch: info.epoch(), sequence: *sequence };
-        let Ok(StoredMessage { message, time, .. }) = found.decode() else { return Ok(None) };
         super::check_format(&self.server, &message).map_err(ApiError::Transport)?;
         Ok(self.letter_of((message, time.into()), advisory, position, source, owner))
     }

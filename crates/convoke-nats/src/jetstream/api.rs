@@ -2,6 +2,7 @@
 
 use std::{fmt, time::Duration};
 
+use async_nats::Message;
 use bytes::Bytes;
 use convoke_core::backend::transport::{TransportError, TransportErrorKind};
 use serde::{Deserialize, de::DeserializeOwned};
@@ -73,6 +74,11 @@ pub(crate) const WRITE_UNDER_WAY: u32 = 10164;
 pub(crate) const IN_PROCESS: u32 = 10158;
 
 impl ApiError {
+    /// A failure that may pass.
+    pub(crate) fn unavailable(text: String) -> Self {
+        Self::Transport(TransportError::new(TransportErrorKind::Unavailable, text))
+    }
+
     /// Reports any failure as an outage, with the same text.
     pub(crate) fn into_unavailable(self) -> TransportError {
         TransportError::new(TransportErrorKind::Unavailable, self.to_string())
@@ -131,6 +137,11 @@ impl fmt::Display for ApiError {
 impl RequestInbox {
     /// Asks the API, for example `STREAM.INFO.ORDERS`.
     pub(crate) async fn api<T: DeserializeOwned>(&self, verb: &str, body: &Value) -> Result<T, ApiError> {
+        read(&self.ask(verb, body).await?.payload)
+    }
+
+    /// Like [`api`](Self::api), but returns the reply as it is.
+    pub(super) async fn ask(&self, verb: &str, body: &Value) -> Result<Message, ApiError> {
         let payload = if body.is_null() { Bytes::new() } else { Bytes::from(body.to_string()) };
         let deadline = Instant::now() + API_TIMEOUT;
         let changes_nothing = verb == "INFO" || verb.contains(".INFO.") || verb.contains(".GET.");
@@ -138,7 +149,7 @@ impl RequestInbox {
         loop {
             let until = if changes_nothing { deadline.min(Instant::now() + ASKED_AGAIN) } else { deadline };
             match self.request(self.link().api_subject(verb), None, payload.clone(), None, until).await {
-                Ok(message) => return read(&message.payload),
+                Ok(message) => return Ok(message),
                 Err(error) if error.kind() == TransportErrorKind::TimedOut && until < deadline => {}
                 Err(error)
                     if changes_nothing

@@ -8,13 +8,10 @@ use serde_json::{Value, json};
 use crate::{
     base::subjects::{NodeSubjects, StreamSource},
     connection::request::RequestInbox,
-    jetstream::{
-        api::{self, ApiError},
-        declare::{StreamInfo, parse_time},
-    },
+    jetstream::{api::ApiError, declare::StreamInfo},
 };
 
-/// The event stream of a namespace. Its leader answers each lookup.
+/// The event stream of a namespace.
 pub(crate) struct EventIndex<'a> {
     pub(crate) requests: &'a RequestInbox,
     pub(crate) names: &'a NodeSubjects,
@@ -62,21 +59,8 @@ impl EventIndex<'_> {
     }
 
     async fn find(&self, query: &Value) -> Result<Option<(u64, SystemTime)>, ApiError> {
-        #[derive(Deserialize)]
-        struct Found {
-            message: Stamp,
-        }
-        #[derive(Deserialize)]
-        struct Stamp {
-            seq: u64,
-            time: String,
-        }
-        let verb = format!("STREAM.MSG.GET.{}", self.names.stream(StreamSource::Events));
-        match self.requests.api(&verb, query).await {
-            Ok(Found { message }) => Ok(parse_time(&message.time).map(|stored| (message.seq, stored))),
-            Err(error) if api::NO_SUCH_MESSAGE.contains(&error.err_code()) => Ok(None),
-            Err(error) => Err(error),
-        }
+        let found = self.requests.get(&self.names.stream(StreamSource::Events), query).await?;
+        Ok(found.map(|found| (found.sequence, found.time.into())))
     }
 
     /// The first of these sequence numbers from which on all events were stored after `time`, or the end of the range.

@@ -1,7 +1,7 @@
 //! The limits that the streams really have. They can exceed a node's settings, and the node must then go by them.
 
 use std::{
-    sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     time::Duration,
 };
 
@@ -17,7 +17,6 @@ use crate::base::{
 pub(crate) struct StreamLimits {
     event_age_nanos: AtomicU64,
     dead_letter_age_nanos: AtomicU64,
-    message_bytes: AtomicU32,
     is_replicated: AtomicBool,
 }
 
@@ -31,7 +30,6 @@ impl StreamLimits {
         } else if stream["name"] == names.dead_stream() {
             self.dead_letter_age_nanos.store(number("max_age"), Relaxed);
         }
-        self.message_bytes.fetch_max(number("max_msg_size").try_into().unwrap_or(u32::MAX), Relaxed);
     }
 
     /// How long an event can still be delivered again. Its claim must last as long.
@@ -42,11 +40,6 @@ impl StreamLimits {
     /// How long a dead letter can still be replayed.
     pub(crate) fn dead_letter_age(&self, config: &Config) -> Duration {
         config.dead.max_age.max(Duration::from_nanos(self.dead_letter_age_nanos.load(Relaxed)))
-    }
-
-    /// The size of the largest message that a pull must have room for.
-    pub(crate) fn message_bytes(&self, configured: u32) -> u32 {
-        configured.max(self.message_bytes.load(Relaxed))
     }
 
     /// Returns `true` if the event stream has several replicas.

@@ -104,13 +104,15 @@ struct SubjectCounts {
 }
 
 impl StoredJobs {
+    /// Counts the commands whose wire names match a pattern, or all for `>`.
     pub(crate) async fn of(
         requests: &RequestInbox,
         names: &NodeSubjects,
         source: StreamSource,
+        pattern: &str,
     ) -> Result<Self, ApiError> {
         let (verb, filter) =
-            (format!("STREAM.INFO.{}", names.stream(source)), names.commands(source, None, ">"));
+            (format!("STREAM.INFO.{}", names.stream(source)), names.commands(source, None, pattern));
         let (mut stored, mut offset) = (Self::default(), 0);
         for _ in 0..PAGES_MAX {
             let page: SubjectPage =

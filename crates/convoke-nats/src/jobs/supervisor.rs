@@ -146,7 +146,8 @@ impl JobSupervisor {
         listings: &mut BTreeMap<StreamSource, ConsumerListing>,
     ) -> Result<(), ApiError> {
         let EventConsumer { server, names, .. } = &self.template;
-        let StoredJobs { queues, consumers: count } = StoredJobs::of(&server.requests, names, source).await?;
+        let StoredJobs { queues, consumers: count } =
+            StoredJobs::of(&server.requests, names, source, &server.jobs.pattern()).await?;
         queues.into_keys().for_each(|queue| self.read(queue));
         if listings.get(&source).is_some_and(|last| last.count == count && last.at.elapsed() < LIST_EVERY) {
             return Ok(());

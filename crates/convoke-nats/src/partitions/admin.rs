@@ -17,8 +17,6 @@ use crate::{
     stores::NodeRecords,
 };
 
-/// The most pages of consumers that are listed. The server puts 256 on one.
-const PAGES_MAX: usize = 256;
 /// The most attempts to write a group's record while its members change it.
 const ATTEMPTS_MAX: usize = 16;
 
@@ -151,7 +149,7 @@ impl ConsumerGroups {
     /// The consumers of the event stream that are in use, by service and group.
     async fn consumers(&self) -> Result<BTreeMap<(String, String), Vec<ConsumerInfo>>, Error> {
         let mut groups = BTreeMap::<_, Vec<_>>::new();
-        for info in self.all_consumers().await? {
+        for info in self.consumers_in_use(|name| name.contains("__group__")).await? {
             if let Some((service, group)) =
                 info.name.split('=').next().and_then(|name| name.split_once("__group__"))
             {
@@ -161,10 +159,13 @@ impl ConsumerGroups {
         Ok(groups)
     }
 
-    /// The consumers of the event stream that are in use.
-    pub(super) async fn all_consumers(&self) -> Result<Vec<ConsumerInfo>, Error> {
-        let verb = format!("CONSUMER.LIST.{}", self.names.stream(StreamSource::Events));
-        let all = self.server.requests.list_consumers::<ConsumerInfo>(&verb, PAGES_MAX).await;
+    /// The consumers of the event stream that are in use and have a wanted name.
+    pub(super) async fn consumers_in_use(
+        &self,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<Vec<ConsumerInfo>, Error> {
+        let stream = self.names.stream(StreamSource::Events);
+        let all = self.server.requests.consumers::<ConsumerInfo>(&stream, is_wanted).await;
         Ok(all.map_err(unreadable)?.into_iter().filter(|info| !info.is_retired()).collect())
     }
 

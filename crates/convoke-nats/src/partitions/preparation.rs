@@ -131,7 +131,9 @@ impl ConsumerGroups {
     async fn note_consumers(&self, known: &mut KnownGroups, end: u64) -> Result<(), Error> {
         let prefix = format!("{}__", self.names.service); // no service has `__` in its name
         let mut found = BTreeMap::<_, BTreeMap<_, u64>>::new();
-        for info in self.all_consumers().await? {
+        for info in
+            self.consumers_in_use(|name| name.starts_with(&prefix) && !name.contains("__view__")).await?
+        {
             let Some(owner) = info.name.strip_prefix(&prefix).and_then(|name| name.split('=').next()) else {
                 continue;
             };

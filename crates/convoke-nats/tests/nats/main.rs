@@ -28,4 +28,5 @@ mod requests;
 mod server_limits;
 mod slow_acknowledgements;
 mod starting;
+mod traffic;
 mod upgrades;

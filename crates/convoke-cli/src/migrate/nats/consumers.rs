@@ -104,18 +104,16 @@ async fn list(namespace: &Namespace, stream: &str) -> Result<Vec<Consumer>, Comm
     #[derive(Deserialize)]
     struct Page {
         total: usize,
-        consumers: Option<Vec<Consumer>>,
-        missing: Option<Vec<String>>,
+        consumers: Option<Vec<String>>,
     }
-    let (verb, mut all) = (format!("CONSUMER.LIST.{stream}"), Vec::new());
+    // The pages of `CONSUMER.LIST` can exceed `max_payload`, which closes the link of a leaf node.
+    let (verb, mut names) = (format!("CONSUMER.NAMES.{stream}"), Vec::new());
+    let mut total = None;
     let failed =
         |why: String| CommandFailure::failed(format!("failed to list the consumers of {stream}: {why}"));
-    while let Some(page) = namespace.server.ask::<Page>(&verb, &json!({ "offset": all.len() })).await? {
-        if let Some(missing) = page.missing.filter(|missing| !missing.is_empty()) {
-            let missing = missing.join(", ");
-            return Err(failed(format!(
-                "{missing} did not reply; start all servers, and run `convoke migrate` again"
-            )));
+    while let Some(page) = namespace.server.ask::<Page>(&verb, &json!({ "offset": names.len() })).await? {
+        if *total.get_or_insert(page.total) != page.total {
+            return Err(failed("they changed meanwhile; run `convoke migrate` again".to_owned()));
         }
         if page.total > CONSUMERS_MAX {
             return Err(failed(format!(
@@ -123,11 +121,15 @@ async fn list(namespace: &Namespace, stream: &str) -> Result<Vec<Consumer>, Comm
             )));
         }
         let consumers = page.consumers.unwrap_or_default();
-        let is_last = consumers.is_empty() || all.len() + consumers.len() >= page.total;
-        all.extend(consumers);
+        let is_last = consumers.is_empty() || names.len() + consumers.len() >= page.total;
+        names.extend(consumers);
         if is_last {
             break;
         }
+    }
+    let mut all = Vec::new();
+    for name in names {
+        all.extend(namespace.server.ask(&format!("CONSUMER.INFO.{stream}.{name}"), &json!({})).await?);
     }
     all.retain(Consumer::is_convokes);
     Ok(all)

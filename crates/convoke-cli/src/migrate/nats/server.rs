@@ -41,6 +41,8 @@ const COPY_OF: &str = "Convoke-Copy-Of";
 
 pub(super) struct Server {
     jetstream: Context,
+    /// True if the connection may lead through a leaf node.
+    has_domain: bool,
     dry_run: bool,
     /// Keeps the connection alive.
     _transport: Transport,
@@ -73,10 +75,10 @@ pub(super) struct Pages<'a> {
 }
 
 impl Server {
-    pub(super) fn new(transport: Transport, dry_run: bool) -> Self {
+    pub(super) fn new(transport: Transport, has_domain: bool, dry_run: bool) -> Self {
         let mut jetstream = transport.jetstream();
         jetstream.set_timeout(CALL_TIMEOUT);
-        Self { jetstream, dry_run, _transport: transport }
+        Self { jetstream, has_domain, dry_run, _transport: transport }
     }
 
     /// Calls the JetStream API. Returns `None` if the stream, consumer or message does not exist.
@@ -146,6 +148,15 @@ impl Server {
         #[derive(Deserialize)]
         struct Reply {
             message: RawMessage,
+        }
+        // A leaf node closes its link if the leader's reply, which is in base64, exceeds `max_payload`. No node writes during a
+        // migration, so the replicas are up to date.
+        if self.has_domain
+            && let Ok(direct) = self.jetstream.get_stream_no_info(stream.name()).await
+            && let Ok(found) = direct.direct_get_next_for_subject(filter, Some(from.max(1))).await
+            && found.payload.len() > self.jetstream.client().max_payload() / 2
+        {
+            return Ok(Some(found));
         }
         let verb = format!("STREAM.MSG.GET.{}", stream.name());
         let reply = self.ask::<Reply>(&verb, &json!({ "seq": from.max(1), "next_by_subj": filter })).await?;

@@ -14,7 +14,6 @@ use futures_util::{StreamExt, TryStreamExt, future::try_join_all, stream};
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
-use super::consumers;
 use crate::{
     base::subjects::{NodeSubjects, StreamSource},
     consumer::ConsumerInfo,
@@ -72,9 +71,9 @@ impl<'a> BacklogReader<'a> {
     }
 
     async fn add_jobs(&self, source: StreamSource, backlogs: &mut Backlogs) -> Result<(), TransportError> {
-        let stored = StoredJobs::of(&self.server.requests, self.names, source)
-            .await
-            .map_err(ApiError::into_unavailable)?;
+        let commands = if self.is_node { self.server.jobs.pattern() } else { ">".to_owned() };
+        let stored = StoredJobs::of(&self.server.requests, self.names, source, &commands).await;
+        let stored = stored.map_err(ApiError::into_unavailable)?;
         let is_wanted =
             |queue: &JobQueue| !self.is_node || self.server.jobs.command_of(&queue.consumer()).is_some();
         let wanted = stored.queues.into_iter().filter(|(queue, _)| is_wanted(queue));
@@ -95,9 +94,10 @@ impl<'a> BacklogReader<'a> {
     }
 
     async fn add_events(&self, backlogs: &mut Backlogs) -> Result<(), TransportError> {
-        let all = consumers(self.server, &self.names.stream(StreamSource::Events))
-            .await
-            .map_err(ApiError::into_unavailable)?;
+        let stream = self.names.stream(StreamSource::Events);
+        let is_wanted = |name: &str| self.wanted(name).is_some();
+        let all = self.server.listings.consumers(&self.server.requests, &stream, is_wanted).await;
+        let all: Vec<ConsumerInfo> = all.map_err(ApiError::into_unavailable)?;
         let busy: Vec<_> = all.into_iter().filter_map(|info| self.busy(info)).collect();
         let lookups: Vec<_> = busy.iter().map(|consumer| self.by_type(&consumer.info)).collect();
         let found: Vec<_> = stream::iter(lookups).buffered(LOOKUPS_MAX).try_collect().await?;
@@ -110,9 +110,14 @@ impl<'a> BacklogReader<'a> {
     }
 
     fn busy(&self, info: ConsumerInfo) -> Option<BusyConsumer> {
-        let (subscription, node) = subscription_of(&info.name, &self.names.service)?;
-        let is_wanted = subscription != Subscription::Node || self.node.is_none_or(|wanted| wanted == node);
-        (is_wanted && info.waiting() > 0).then_some(BusyConsumer { subscription, node, info })
+        let (subscription, node) = self.wanted(&info.name)?;
+        (info.waiting() > 0).then_some(BusyConsumer { subscription, node, info })
+    }
+
+    fn wanted(&self, consumer: &str) -> Option<(Subscription, String)> {
+        subscription_of(consumer, &self.names.service).filter(|(subscription, node)| {
+            *subscription != Subscription::Node || self.node.is_none_or(|wanted| wanted == node)
+        })
     }
 
     /// Splits a consumer's backlog by event type.

@@ -5,7 +5,7 @@ use convoke_core::{
     health::{Finding, Severity},
 };
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::{
     base::{config::Config, error::Error},
@@ -17,17 +17,6 @@ use crate::{
         format,
     },
 };
-
-/// Most pages of consumers that are looked at; the server gives 256 on each.
-const PAGES_MAX: usize = 40;
-
-#[derive(Debug, Deserialize)]
-struct ConsumerPage {
-    #[serde(default)]
-    total: usize,
-    #[serde(default)]
-    consumers: Option<Vec<KnownConsumer>>,
-}
 
 #[derive(Debug, Deserialize)]
 struct KnownConsumer {
@@ -41,27 +30,20 @@ pub(super) async fn examine(
     stream: &str,
     config: &Config,
 ) -> Result<Vec<Finding>, Error> {
-    let mut findings = Vec::new();
-    let mut seen = 0;
-    for _ in 0..PAGES_MAX {
-        let page =
-            inbox.api::<ConsumerPage>(&format!("CONSUMER.LIST.{stream}"), &json!({"offset": seen})).await;
-        let page = match page {
-            Ok(page) => page,
-            Err(error) if error.err_code() == api::STREAM_NOT_FOUND => return Ok(Vec::new()),
-            Err(error) if error.is_temporary() => return Ok(findings), // the stream's finding tells
-            Err(error) => return Err(super::unanswered(&error)),
-        };
-        let consumers = page.consumers.unwrap_or_default();
-        seen += consumers.len();
-        for finding in consumers.iter().flat_map(|known| compare(stream, known, config)) {
-            // the consumers of a group's partitions differ in the same way
-            if !findings.contains(&finding) {
-                findings.push(finding);
-            }
+    let consumers = match inbox.consumers::<KnownConsumer>(stream, |_| true).await {
+        Ok(consumers) => consumers,
+        Err(error) if error.err_code() == api::STREAM_NOT_FOUND => return Ok(Vec::new()),
+        Err(error) if error.is_temporary() => {
+            let finding = Finding::warning(format!("consumers of {stream}"), format!("not checked: {error}"));
+            return Ok(vec![finding.remedy("start all NATS servers, then check again")]);
         }
-        if consumers.is_empty() || seen >= page.total {
-            break;
+        Err(error) => return Err(super::unanswered(&error)),
+    };
+    let (mut findings, seen) = (Vec::new(), consumers.len());
+    for finding in consumers.iter().flat_map(|known| compare(stream, known, config)) {
+        // the consumers of a group's partitions differ in the same way
+        if !findings.contains(&finding) {
+            findings.push(finding);
         }
     }
     if findings.is_empty() && seen > 0 {

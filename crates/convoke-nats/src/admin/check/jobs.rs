@@ -30,7 +30,7 @@ pub(super) async fn examine(
 ) -> Result<Vec<Finding>, Error> {
     let mut stored = BTreeMap::<String, u64>::new();
     for source in JOB_SOURCES.into_iter().filter(|source| streams.contains(&names.stream(*source))) {
-        let jobs = match StoredJobs::of(inbox, names, source).await {
+        let jobs = match StoredJobs::of(inbox, names, source, ">").await {
             Ok(jobs) => jobs,
             Err(error) => {
                 return Ok(vec![Finding::warning(

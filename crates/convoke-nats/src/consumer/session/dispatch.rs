@@ -46,13 +46,13 @@ impl ConsumerSession<'_> {
     /// Takes a delivery. Returns an end if the session cannot go on.
     pub(super) fn receive(&mut self, mut message: Message, received: Instant) -> Option<SessionEnd> {
         let consumer = self.consumer;
-        self.pull.arrived();
         // The reply subject is for the acknowledgement, and names no sender.
         let ack = message.reply.take().unwrap_or_else(|| Subject::from_static(""));
         let Some(delivery) = DeliveryInfo::read(&ack) else {
             tracing::warn!(consumer = consumer.name, "dropped a message that did not come from a stream");
             return None;
         };
+        self.pull.arrived(message.length, delivery.waiting);
         if let Some(end) = self.note_delivery(&delivery) {
             return Some(end);
         }
