@@ -20,7 +20,11 @@ pub(super) fn of(route: &RouteOperation, contract: Option<&MessageContract>) -> 
         (route.is_idempotent, "422", "The `Idempotency-Key` was used with another payload."),
         (route.is_refusable, "4XX", "The request was rejected. `code` gives the reason."),
         (true, "500", "The handler failed."),
-        (true, "502", "The connection to the handling node was lost. The request may have been executed."),
+        (
+            true,
+            "502",
+            "The connection was lost, or an attempt was interrupted. The request may have been executed.",
+        ),
         (true, "503", "The request was not executed. Retry after the number of seconds in `Retry-After`."),
         (true, "504", "The request timed out. It may have been executed."),
     ];

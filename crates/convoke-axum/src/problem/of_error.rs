@@ -78,6 +78,12 @@ fn of<E>(error: &SendError<E>) -> ProblemDetails {
             "Connection lost",
             "the connection to the handling node was lost; the request may have been executed",
         ),
+        SendError::Interrupted(_) => named(
+            StatusCode::BAD_GATEWAY,
+            "disconnected",
+            "Interrupted",
+            "the store was too slow or unavailable, or the node is overloaded; the request may have been executed",
+        ),
         SendError::TimedOut => named(
             StatusCode::GATEWAY_TIMEOUT,
             "timed-out",

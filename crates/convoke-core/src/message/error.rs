@@ -63,6 +63,9 @@ pub enum SendError<E> {
     /// The handler ran and failed.
     #[error("the handler failed: {0}")]
     Faulted(String),
+    /// An attempt lost its claim or conflicted, and the next one could not start for this reason. The handler may have run.
+    #[error("an attempt was interrupted, and the next one could not start: {0}")]
+    Interrupted(String),
 }
 
 /// An error and what caused it as one text. An outer error often repeats the inner one's words: they are told once.
@@ -101,7 +104,7 @@ impl<E> SendError<E> {
         match self {
             Self::Rejected(_) | Self::Faulted(_) => Executed::Yes,
             Self::InProgress => Executed::Running,
-            Self::Disconnected | Self::TimedOut => Executed::Unknown,
+            Self::Disconnected | Self::Interrupted(_) | Self::TimedOut => Executed::Unknown,
             Self::Invalid(_)
             | Self::Undecodable(_)
             | Self::KeyReused
@@ -127,6 +130,7 @@ impl<E> From<DeliveryError> for SendError<E> {
             DeliveryError::NotLeader { leader } => Self::NotLeader { leader },
             DeliveryError::Unavailable(text) => Self::Unavailable(text),
             DeliveryError::Disconnected => Self::Disconnected,
+            DeliveryError::Interrupted(cause) => Self::Interrupted(cause),
             DeliveryError::TimedOut => Self::TimedOut,
             DeliveryError::Faulted(fault) => Self::Faulted(fault.to_string()),
         }
@@ -176,6 +180,9 @@ pub enum DeliveryError {
     /// The handler, or a behaviour, failed.
     #[error("the handler failed: {0}")]
     Faulted(Fault),
+    /// An attempt lost its claim or conflicted, and the next one could not start for this reason.
+    #[error("an attempt was interrupted, and the next one could not start: {0}")]
+    Interrupted(String),
 }
 
 impl DeliveryError {
@@ -189,7 +196,7 @@ impl DeliveryError {
         match self {
             Self::Faulted(_) => Executed::Yes,
             Self::InProgress => Executed::Running,
-            Self::Disconnected | Self::TimedOut => Executed::Unknown,
+            Self::Disconnected | Self::Interrupted(_) | Self::TimedOut => Executed::Unknown,
             Self::Invalid(_)
             | Self::Undecodable(_)
             | Self::KeyReused
@@ -213,7 +220,7 @@ impl DeliveryError {
 
     /// The end of a request whose earlier run may have done something: "nothing ran" is true of the last one only.
     pub(crate) fn after_a_run(self) -> Self {
-        if self.executed() == Executed::No { Self::Disconnected } else { self }
+        if self.executed() == Executed::No { Self::Interrupted(self.to_string()) } else { self }
     }
 
     /// Converts the error to its wire form, which has a code and a description.
@@ -229,6 +236,8 @@ impl DeliveryError {
             Self::NotLeader { leader } => ("not-leader", leader.clone().unwrap_or_default()),
             Self::Unavailable(text) => ("unavailable", text.clone()),
             Self::Disconnected => ("disconnected", String::new()),
+            // Callers of earlier releases retry this code, and would take a new one for a fault.
+            Self::Interrupted(cause) => ("disconnected", cause.clone()),
             Self::TimedOut => ("timed-out", String::new()),
             Self::Faulted(fault) => ("faulted", fault.to_string()),
         };
@@ -248,7 +257,8 @@ impl DeliveryError {
             "not-ready" => Self::NotReady,
             "not-leader" => Self::NotLeader { leader: (!wire.detail.is_empty()).then_some(wire.detail) },
             "unavailable" => Self::Unavailable(wire.detail),
-            "disconnected" => Self::Disconnected,
+            "disconnected" if wire.detail.is_empty() => Self::Disconnected,
+            "disconnected" => Self::Interrupted(wire.detail),
             "timed-out" => Self::TimedOut,
             _ => Self::fault(wire.detail),
         }
@@ -292,6 +302,7 @@ mod tests {
             (DeliveryError::NotLeader { leader: Some("n1".into()) }, Executed::No),
             (DeliveryError::Unavailable("redis".into()), Executed::No),
             (DeliveryError::Disconnected, Executed::Unknown),
+            (DeliveryError::Interrupted("overloaded".into()), Executed::Unknown),
             (DeliveryError::TimedOut, Executed::Unknown),
             (DeliveryError::fault("boom"), Executed::Yes),
         ];

@@ -197,6 +197,7 @@ pub(crate) fn outcome_of_call<T, E>(outcome: &Result<T, SendError<E>>) -> &'stat
         Err(SendError::NotLeader { .. }) => "not_leader",
         Err(SendError::Unavailable(_)) => "unavailable",
         Err(SendError::Disconnected) => "disconnected",
+        Err(SendError::Interrupted(_)) => "interrupted",
         Err(SendError::TimedOut) => "timed_out",
         Err(SendError::Faulted(_)) => "failed",
     }

@@ -345,7 +345,7 @@ fn may_repeat<M: Message>(error: &SendError<M::Error>, unknown: bool, repeats: u
         SendError::NoHandler | SendError::Overloaded | SendError::Unavailable(_) if unknown => true,
         SendError::NotReady => true, // another node answers, or this one as soon as its views are whole
         SendError::NoHandler | SendError::Overloaded => repeats < REPEATS_MAX,
-        SendError::Disconnected | SendError::TimedOut => {
+        SendError::Disconnected | SendError::Interrupted(_) | SendError::TimedOut => {
             M::IDEMPOTENT && error.executed() == Executed::Unknown
         }
         _ => false,
