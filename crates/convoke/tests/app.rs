@@ -266,6 +266,7 @@ async fn what_an_application_needs_may_be_away_for_a_moment_and_no_longer() {
     away.store(false, Ordering::SeqCst);
     assert!(ready(0).await);
     away.store(true, Ordering::SeqCst);
+    assert!(ready(0).await, "the grace begins with the first check that fails");
     assert!(ready(2900).await, "requests wait for it");
     assert!(!ready(200).await, "they do not any more");
     away.store(false, Ordering::SeqCst);

@@ -2,7 +2,7 @@
 use std::{fmt, sync::atomic::Ordering, time::Duration};
 
 use futures_util::future::{join, join_all};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::{
     BoxError,
@@ -15,14 +15,15 @@ use crate::{
         circuit::handler_problems,
         leading::NodeLeadership,
         mediator::Mediator,
-        node::NodeInner,
+        node::{AWAY_MAX, NodeInner},
         outbox::{OutboxLag, OutboxRelay},
         problems::{Dependency, ProblemCode, Subject},
         singleton_state::SingletonHealth,
     },
 };
 
-/// The longest time that a dependency may take to respond before it counts as unavailable.
+/// The longest time that a dependency may take to respond before health lists it. Slower ones are checked again
+/// in the background, and make the node unready only if they fail there too.
 const PING_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The health of a node and its dependencies.
@@ -124,9 +125,9 @@ impl NodeInner {
         let claims = &self.stores.idempotency;
         let (broker, store) =
             (Subject::Broker(self.transport.capability().name), Subject::Store(claims.name()));
-        let mut found = vec![self.broker_dependency(broker.clone())];
+        let (asked, mut found) = (Instant::now(), vec![self.broker_dependency(broker.clone())]);
         found.extend(self.pinged_dependencies(&store, within).await);
-        found.iter_mut().for_each(|one| self.last_fine.excuse(one));
+        found.iter_mut().for_each(|one| self.last_fine.excuse(one, asked));
         let is_server = |one: &&Dependency| one.subject == broker || one.subject == store;
         let is_explained = found.iter().filter(is_server).any(is_lacking);
 
@@ -167,6 +168,16 @@ impl NodeInner {
             self.endpoints.values().for_each(|handler| handler.yields.store(false, Ordering::Relaxed));
         }
         health
+    }
+
+    /// Gives the dependencies their whole grace period to respond, and notes those that are healthy.
+    pub(crate) async fn check_patiently(&self) {
+        let store = Subject::Store(self.stores.idempotency.name());
+        let mut found = self.pinged_dependencies(&store, AWAY_MAX).await;
+        found.push(self.broker_dependency(Subject::Broker(self.transport.capability().name)));
+        for healthy in found.iter_mut().filter(|one| one.problem.is_none()) {
+            self.last_fine.excuse(healthy, Instant::now());
+        }
     }
 
     /// Checks the parts of the health that mean something before the node has consumers and a cluster.

@@ -25,6 +25,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(5);
 const CONFIRM_AFTER: Duration = Duration::from_secs(3);
 /// The pause between checks while the node yields. If the ready nodes end, requests wait for the next check.
 const RECHECK_EVERY: Duration = Duration::from_millis(500);
+/// The pause between readings of the store's room on a node that nothing else checks.
+const READ_ROOM_EVERY: Duration = Duration::from_secs(30);
 /// How long a start waits for the views.
 const SHORT_REPLAY: Duration = Duration::from_millis(500);
 /// The pause between attempts to give up leadership. The successor may be unready too, and hand it back.
@@ -39,6 +41,8 @@ pub(crate) async fn watch(node: &Arc<NodeInner>) -> JoinSet<()> {
         tasks.spawn(watch_stream(node.clone()));
     }
     tasks.spawn(yield_jobs_while_draining(node.clone()));
+    tasks
+        .spawn(follow_problems(node.clone(), is_networked && node.needs_stores && node.endpoints.is_empty()));
     // Nodes of one process share their broker and stores, so only their own checks tell them apart.
     let can_differ = is_networked || !node.health_checks.is_empty();
     if node.endpoints.is_empty() || !can_differ {
@@ -50,6 +54,23 @@ pub(crate) async fn watch(node: &Arc<NodeInner>) -> JoinSet<()> {
     }
     tasks.spawn(keep_checking(node.clone(), is_unready));
     tasks
+}
+
+/// Once a check has failed or timed out, checks until it passes. So the grace period does not depend on how often the node is
+/// probed, and a dependency that is only slow never uses it up.
+async fn follow_problems(node: Arc<NodeInner>, reads_room: bool) {
+    loop {
+        tokio::select! {
+            () = node.last_fine.troubled.notified() => {}
+            () = sleep(READ_ROOM_EVERY), if reads_room => node.check_patiently().await,
+        }
+        while node.last_fine.is_any_failing() {
+            node.check_patiently().await;
+            if node.last_fine.is_any_failing() {
+                sleep(RECHECK_EVERY).await;
+            }
+        }
+    }
 }
 
 /// Reports the first event that the stream drops, because the views could not be rebuilt after that.
@@ -93,8 +114,10 @@ async fn keep_checking(node: Arc<NodeInner>, mut was_unready: bool) {
         })
         .await;
         let before = was_unready;
-        was_unready = is_unready().await;
-        if before && was_unready {
+        let is_lacking = is_unready().await;
+        // The grace period of a new problem also serves to confirm it.
+        was_unready = is_lacking || node.last_fine.is_any_failing();
+        if before && is_lacking {
             let handled = handled_by_ready_nodes(&node).await;
             // The node may have become ready while it waited for the replies.
             if is_unready().await {

@@ -1,7 +1,7 @@
 //! The state behind a node's health checks.
 use std::{collections::HashMap, time::Duration};
 
-use tokio::time::Instant;
+use tokio::{sync::Notify, time::Instant};
 
 use crate::{
     BoxError, BoxFuture,
@@ -9,9 +9,9 @@ use crate::{
     runtime::problems::{Dependency, Subject},
 };
 
-/// How long after it was last healthy a dependency may be unavailable before the node is not ready. Requests wait while a
+/// How long a dependency may go without passing a check before the node is not ready. Requests wait while a
 /// client reconnects or servers elect a leader. They would fail if a load balancer removed the nodes.
-const AWAY_MAX: Duration = Duration::from_secs(3);
+pub(crate) const AWAY_MAX: Duration = Duration::from_secs(3);
 
 /// A check that the application added.
 pub(crate) struct HealthCheck {
@@ -34,24 +34,41 @@ impl HealthCheck {
     }
 }
 
-/// When the broker, the store and each check were last healthy.
+/// How the broker, the store and each check have fared.
 #[derive(Debug, Default)]
-pub(crate) struct LastFine(Mutex<HashMap<Subject, Instant>>);
+pub(crate) struct LastFine {
+    standings: Mutex<HashMap<Subject, Standing>>,
+    /// Wakes the task that checks again until the problems are over.
+    pub(crate) troubled: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Standing {
+    has_grace: bool,
+    /// The start of the first check that failed since the dependency was last healthy.
+    failing_since: Option<Instant>,
+}
 
 impl LastFine {
     /// Ends a dependency's grace period.
     pub(crate) fn forget(&self, subject: &Subject) {
-        self.0.lock().remove(subject);
+        self.standings.lock().entry(subject.clone()).or_default().has_grace = false;
     }
 
-    /// Keeps the node ready if the dependency was healthy a moment ago.
-    pub(crate) fn excuse(&self, dependency: &mut Dependency) {
-        let mut last_fine = self.0.lock();
+    pub(crate) fn is_any_failing(&self) -> bool {
+        self.standings.lock().values().any(|standing| standing.failing_since.is_some())
+    }
+
+    /// Notes the result of a check that began at `asked`, and keeps the node ready if the problem is recent.
+    pub(crate) fn excuse(&self, dependency: &mut Dependency, asked: Instant) {
+        let mut standings = self.standings.lock();
+        let standing = standings.entry(dependency.subject.clone()).or_default();
         if dependency.problem.is_none() {
-            last_fine.insert(dependency.subject.clone(), Instant::now());
-        } else if !dependency.failed {
-            let lately = last_fine.get(&dependency.subject).is_some_and(|at| at.elapsed() < AWAY_MAX);
-            dependency.needed &= !lately;
+            *standing = Standing { has_grace: true, failing_since: None };
+            return;
         }
+        self.troubled.notify_one();
+        let is_recent = standing.failing_since.get_or_insert(asked).elapsed() < AWAY_MAX;
+        dependency.needed &= dependency.failed || !(standing.has_grace && is_recent);
     }
 }
