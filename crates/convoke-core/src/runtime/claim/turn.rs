@@ -1,10 +1,14 @@
 //! Waiting for a claim.
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
-use tokio::time::{Instant, timeout_at};
+use tokio::{
+    sync::OwnedMutexGuard,
+    time::{Instant, timeout_at},
+};
 use tracing::{debug, warn};
 use uuid::Uuid;
 
+use super::queues::ClaimQueue;
 use crate::{
     BoxFuture,
     backend::{
@@ -92,6 +96,28 @@ impl NodeShared {
         })
     }
 
+    /// Waits until this waiter is the head of its queue.
+    async fn head_of(
+        &self,
+        queue: &ClaimQueue,
+        reply_by: Option<Instant>,
+    ) -> Result<OwnedMutexGuard<Option<StoredOutcome>>, NoTurn> {
+        let head = queue.head.clone().lock_owned();
+        match reply_by {
+            Some(by) => timeout_at(by, head).await.map_err(|_| {
+                if queue.is_busy.load(Ordering::Relaxed) {
+                    NoTurn::Interrupted
+                } else {
+                    NoTurn::StoreFailed(no_reply())
+                }
+            }),
+            None => tokio::select! {
+                head = head => Ok(head),
+                () = self.stopping() => Err(NoTurn::Interrupted),
+            },
+        }
+    }
+
     /// Claims a key, and waits while it is busy. Each call to the store gets a new `claim.owner`.
     pub(crate) async fn claim_turn(
         &self,
@@ -101,14 +127,31 @@ impl NodeShared {
     ) -> Result<Turn, NoTurn> {
         let store = &*self.stores.idempotency;
         let reply_by = waiter.reply_by();
-        let mut failures = 0;
+        let mark = self.claim_queues.mark(key);
+        let (mut failures, mut busy_for, mut queue, mut head) = (0, None::<Duration>, None, None);
         loop {
+            if mark.is_none() || busy_for.is_some() {
+                let queue = &*queue.get_or_insert_with(|| self.claim_queues.queue(key, claim.fingerprint));
+                queue.is_busy.fetch_or(busy_for.is_some(), Ordering::Relaxed);
+                if head.is_none()
+                    && let Some(outcome) = &**head.insert(Box::pin(self.head_of(queue, reply_by)).await?)
+                {
+                    return Ok(Turn::Done(outcome.clone()));
+                }
+            }
+            if let Some(remaining) = busy_for.take() {
+                let left = reply_by.map_or(LOOK_AGAIN, |by| by.saturating_duration_since(Instant::now()));
+                if left.is_zero() {
+                    return Err(NoTurn::Interrupted);
+                }
+                store.changed(key, remaining.min(left).min(LOOK_AGAIN)).await;
+            }
             claim.owner = Uuid::now_v7();
             let since = Instant::now();
             let claimed = match waiter {
                 Waiter::Caller(deadline) => timeout_at(deadline, self.claim_if_paired(key, claim, waiter))
                     .await
-                    .unwrap_or_else(|_| Err(StoreError::unavailable("no reply before the deadline"))),
+                    .unwrap_or_else(|_| Err(no_reply())),
                 Waiter::Stream if self.is_stopping() => return Err(NoTurn::Interrupted),
                 Waiter::Stream => self.claim_if_paired(key, claim, waiter).await,
             };
@@ -120,15 +163,14 @@ impl NodeShared {
                     let holder = ClaimHolder { owner: claim.owner, fence };
                     return Ok(Turn::Granted(Grant { holder, since, message_id, attempt }));
                 }
-                Ok(Claimed::Done(outcome)) => return Ok(Turn::Done(outcome)),
-                Ok(Claimed::Mismatch) => return Ok(Turn::Mismatch),
-                Ok(Claimed::Busy { remaining }) => {
-                    let left = reply_by.map_or(LOOK_AGAIN, |by| by.saturating_duration_since(Instant::now()));
-                    if left.is_zero() {
-                        return Err(NoTurn::Interrupted);
+                Ok(Claimed::Done(outcome)) => {
+                    if let Some(head) = &mut head {
+                        **head = Some(outcome.clone());
                     }
-                    store.changed(key, remaining.min(left).min(LOOK_AGAIN)).await;
+                    return Ok(Turn::Done(outcome));
                 }
+                Ok(Claimed::Mismatch) => return Ok(Turn::Mismatch),
+                Ok(Claimed::Busy { remaining }) => busy_for = Some(remaining),
                 Err(error) if reply_by.is_some() => return Err(NoTurn::StoreFailed(error)),
                 Err(error) => {
                     if error.newer_format().is_none()
@@ -137,9 +179,14 @@ impl NodeShared {
                         warn!(messages, %error, "the idempotency store is unavailable; messages are delayed");
                     }
                     failures += 1;
+                    head = None; // callers in the queue must get the store's error, and not wait with this message
                     self.pause(store_backoff(failures)).await;
                 }
             }
         }
     }
+}
+
+fn no_reply() -> StoreError {
+    StoreError::unavailable("no reply before the deadline")
 }
