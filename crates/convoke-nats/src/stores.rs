@@ -28,6 +28,8 @@ mod inbox;
 mod key;
 mod record;
 mod records;
+mod room;
+mod sweep;
 mod waiters;
 
 use std::{
@@ -47,6 +49,7 @@ use crate::{
 use bucket::{BucketAccess, RecordBucket};
 use clock::ServerClock;
 use held::HeldClaims;
+use room::ClaimRoom;
 use waiters::ClaimWaiters;
 
 pub use config::StoresConfig;
@@ -87,6 +90,7 @@ struct StoresInner {
     awaited: RecordBucket,
     clock: ServerClock,
     held: HeldClaims,
+    room: ClaimRoom,
     waiters: Arc<ClaimWaiters>,
     timeout: Duration,
     /// Tells our own repeated writes of a checkpoint from those of others.
@@ -157,6 +161,7 @@ impl Stores {
             awaited: RecordBucket::new(&access, &config.namespace, declaration::awaited(&config, nats)),
             clock: ServerClock::default(),
             held: HeldClaims::default(),
+            room: ClaimRoom::default(),
             waiters: Arc::new(ClaimWaiters::new(link)),
             timeout: config.timeout,
             writer: uuid::Uuid::now_v7(),

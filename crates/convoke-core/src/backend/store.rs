@@ -1,4 +1,5 @@
 //! The idempotency store, which holds claims and outcomes, and the inbox store, which holds checkpoints.
+mod room;
 mod versioned_record;
 
 use std::{any::Any, fmt, time::Duration};
@@ -12,6 +13,9 @@ use crate::{
     config::{finding::Finding, profile::Profile},
     message::codec::Codec,
 };
+// For Convoke's own stores. Not part of the API.
+#[doc(hidden)]
+pub use room::RoomGauge;
 pub(crate) use versioned_record::{RecordContent, VersionedRecord};
 
 /// Stores claims: records of which attempt owns an idempotency key, and of its outcome.

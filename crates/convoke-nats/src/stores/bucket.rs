@@ -23,6 +23,7 @@ use convoke_core::backend::{
     store::{StoreError, StoreErrorKind},
     transport::TransportErrorKind,
 };
+use futures_util::StreamExt;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use tokio::{
@@ -49,6 +50,11 @@ const TTL_SECONDS_MAX: u64 = 100 * 365 * 24 * 60 * 60;
 
 /// The size of the record that a ping needs room for. It is more than a claim takes.
 const PING_BYTES: usize = 1024;
+/// The most records and bytes that one read of consecutive records returns.
+const BATCH_MAX: usize = 128;
+const BATCH_BYTES_MAX: usize = 1 << 20;
+/// Stands for the size of a bucket that has no limit.
+const UNLIMITED: u64 = 1 << 56;
 const MESSAGE_NOT_FOUND: u32 = 10037;
 const TOO_MANY_REQUESTS: u16 = 429;
 
@@ -88,6 +94,26 @@ pub(super) struct BucketEntry {
     pub(super) at: i64,
     /// Empty when it expired or was deleted: what we write never is.
     pub(super) data: Bytes,
+}
+
+/// How full a bucket is.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct BucketUsage {
+    pub(super) bytes: u64,
+    pub(super) bytes_max: u64,
+    pub(super) last_revision: u64,
+    /// In nanoseconds of the server's clock.
+    pub(super) now: i64,
+}
+
+impl BucketUsage {
+    pub(super) fn percent(self) -> u64 {
+        self.bytes * 100 / self.bytes_max
+    }
+
+    pub(super) fn share(self, percent: u64) -> u64 {
+        self.bytes_max * percent / 100
+    }
 }
 
 /// What a write asks of the server beside storing its data.
@@ -254,6 +280,49 @@ impl RecordBucket {
             Ok(info) => time(&info.ts),
             Err(refusal) => Err(self.failed(refusal)),
         }
+    }
+
+    /// Asks only once, because writes go on while the JetStream API is unavailable.
+    pub(super) async fn usage(&self, deadline: Instant) -> Option<BucketUsage> {
+        let info: Value = self.attempt(&self.verb("INFO").into(), None, Bytes::new(), deadline).await.ok()?;
+        Some(BucketUsage {
+            bytes: info["state"]["bytes"].as_u64()?,
+            bytes_max: info["config"]["max_bytes"]
+                .as_u64()
+                .map_or(UNLIMITED, |most| most.clamp(1, UNLIMITED)),
+            last_revision: info["state"]["last_seq"].as_u64()?,
+            now: time(info["ts"].as_str()?).ok()?,
+        })
+    }
+
+    /// Reads at least one record from a revision on, with the names. A replica that is behind may answer.
+    pub(super) async fn read_from(
+        &self,
+        revision: u64,
+        deadline: Instant,
+    ) -> Result<Vec<(String, BucketEntry)>, StoreError> {
+        let link = &self.access.link;
+        let subject = link.api_subject(&format!("DIRECT.GET.{}", self.stream));
+        let query = json!({ "seq": revision.max(1), "batch": BATCH_MAX, "max_bytes": BATCH_BYTES_MAX });
+        let replies = link.ask_all(&subject, query.to_string().into(), deadline).await;
+        let (mut replies, mut batch) = (replies.map_err(StoreError::unavailable)?, Vec::new());
+        // The reply that ends the batch has no sequence.
+        while let Ok(Some(reply)) = timeout_at(deadline, replies.next()).await
+            && let Some(entry) = self.entry_of(&reply)
+        {
+            batch.push(entry);
+        }
+        if batch.is_empty() {
+            return Err(StoreError::unavailable(format!("{} answers no direct read", self.stream)));
+        }
+        Ok(batch)
+    }
+
+    fn entry_of(&self, reply: &async_nats::Message) -> Option<(String, BucketEntry)> {
+        let header = |name: &str| Some(reply.headers.as_ref()?.get(name)?.as_str());
+        let (revision, at) = (header("Nats-Sequence")?.parse().ok()?, time(header("Nats-Time-Stamp")?).ok()?);
+        let entry = BucketEntry { revision, at, data: reply.payload.clone() };
+        Some((self.name(header("Nats-Subject")?).to_owned(), entry))
     }
 
     fn verb(&self, verb: &str) -> String {

@@ -15,6 +15,7 @@ use super::{
     decide::{ClaimStanding, ClaimStep, FoundClaim, owned},
     key,
     record::{StoredClaim, StoredClaimState},
+    room::Admits,
     waiters::ClaimWaiter,
 };
 
@@ -43,7 +44,7 @@ impl IdempotencyStore for Stores {
     }
 
     fn claim<'a>(&'a self, key: &'a ClaimKey, claim: Claim) -> BoxFuture<'a, Result<Claimed, StoreError>> {
-        Box::pin(async move { self.claim_record(&key::claim(key)?, &claim).await })
+        Box::pin(async move { self.claim_record(key, &key::claim(key)?, &claim).await })
     }
 
     fn renew<'a>(
@@ -129,16 +130,28 @@ impl IdempotencyStore for Stores {
             // A ping would create the inbox bucket, and reserve its storage, for a service that never needs it.
             let inbox =
                 async { if inbox.is_used() { inbox.ping(key::INBOX_PING, deadline).await } else { Ok(()) } };
-            tokio::try_join!(self.inner.claims.ping(key::CLAIMS_PING, deadline), inbox).map(drop)
+            tokio::try_join!(self.inner.claims.ping(key::CLAIMS_PING, deadline), inbox)?;
+            if self.admits(deadline).await == Admits::Nothing { Err(self.no_room()) } else { Ok(()) }
         })
+    }
+
+    fn warning(&self) -> Option<String> {
+        self.inner.room.gauge.warning()
     }
 }
 
 impl Stores {
     /// Writes first, and reads only when that shows that there is something.
-    async fn claim_record(&self, name: &str, claim: &Claim) -> Result<Claimed, StoreError> {
+    async fn claim_record(&self, key: &ClaimKey, name: &str, claim: &Claim) -> Result<Claimed, StoreError> {
         let deadline = self.deadline();
         let mut found = self.inner.held.take_released(name, claim).unwrap_or(FoundClaim::NOTHING);
+        if !self.inner.room.has_credit() && !Box::pin(self.has_room(key, deadline)).await {
+            // A known key needs no more room, and its duplicate gets the stored outcome.
+            found = self.find(name, deadline).await?;
+            if found.record.is_none() {
+                Box::pin(self.wait_for_room(key, deadline)).await?;
+            }
+        }
         // whoever loses a round loses it to a write that was stored, so somebody gets on in each
         loop {
             let remaining = if found.may_be_busy(claim) {
@@ -209,7 +222,9 @@ impl Stores {
         if Instant::now() >= deadline {
             return Err(StoreError::unavailable("too many concurrent writes to the same record"));
         }
-        self.inner.claims.put(name, record.encode(), expected, Some(ttl), deadline).await
+        let data = record.encode();
+        self.inner.room.spend(name.len() + data.len());
+        self.inner.claims.put(name, data, expected, Some(ttl), deadline).await
     }
 
     async fn find(&self, name: &str, deadline: Instant) -> Result<FoundClaim, StoreError> {

@@ -17,8 +17,8 @@ pub struct StoresConfig {
     pub timeout: Duration,
     /// The maximum number of writes that the server has not confirmed yet. At least 1. Default: 256.
     pub window: usize,
-    /// The maximum size of the claims bucket. If it is full, commands fail until records expire.
-    /// Default: 1 GiB.
+    /// The maximum size of the claims bucket. From 70 % on, the oldest completed claims of groups are dropped. From
+    /// 95 % on, commands with new keys fail until records expire. Default: 1 GiB.
     pub claims_bytes_max: u64,
     /// The maximum size of the bucket for checkpoints, workflow steps and schedules. If it is full, none of
     /// them can be stored. Default: 256 MiB.

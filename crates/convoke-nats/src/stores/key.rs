@@ -6,6 +6,8 @@ use uuid::Uuid;
 
 /// The record that pings write to the claims bucket. The name of a claim has a dot.
 pub(super) const CLAIMS_PING: &str = "ping";
+/// The record of how far old claims of groups were dropped. Another format gets another name.
+pub(super) const SWEEP: &str = "sweep-v1";
 /// The record that pings write to the inbox bucket. In the name of a checkpoint, hexadecimal digits follow a `=`.
 pub(super) const INBOX_PING: &str = "=ping";
 /// Longest name. The server reads a subject and what comes with it into 4096 bytes.

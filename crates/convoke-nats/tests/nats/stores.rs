@@ -6,4 +6,5 @@ mod clustered;
 mod faults;
 mod promises;
 mod racing;
+mod room;
 mod support;
