@@ -32,6 +32,7 @@ const INBOX_RETENTION: Duration = Duration::from_hours(60 * 24);
 ///
 /// They hold up to a million claims. Each idempotent command creates one, which is kept for the
 /// configuration's `retention`. At 80 % of the limit, a warning appears in the log and in the node's health.
+/// From 70 % on, the oldest completed claims of groups make room for new claims.
 #[derive(Debug, Default)]
 pub struct InProcessStores {
     state: Mutex<StoresState>,
@@ -147,15 +148,19 @@ impl StoresState {
         outcome: StoredOutcome,
         retention: Duration,
     ) -> bool {
+        let now = Instant::now();
         let completed = self.records.update(key, |record| {
             if record.owner != holder.owner || record.fence != holder.fence {
-                return false;
+                return None;
             }
-            let kept_until = Instant::now() + retention;
-            record.done.get_or_insert(CompletedClaim { outcome, kept_until });
-            true // a repeated completion of the same owner
+            record.done.get_or_insert(CompletedClaim { outcome, kept_until: now + retention });
+            Some((record.fingerprint, record.expiry())) // also for a repeated completion of the same owner
         });
-        completed.unwrap_or(false)
+        let Some((fingerprint, expiry)) = completed.flatten() else { return false };
+        if fingerprint == 0 && key.is_of_group() {
+            self.records.note_of_group(now, expiry);
+        }
+        true
     }
 
     fn save(&mut self, scope: &str, record: Bytes, expected: Option<u64>) -> Result<u64, StoreError> {

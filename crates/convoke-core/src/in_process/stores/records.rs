@@ -1,6 +1,6 @@
 //! Records of claims, forgotten in the order in which they expire.
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, VecDeque},
     sync::Arc,
     time::Duration,
 };
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tracing::warn;
 use uuid::Uuid;
 
-use crate::backend::store::{ClaimHolder, ClaimKey, ClaimStatus, StoreError, StoredOutcome};
+use crate::backend::store::{ClaimHolder, ClaimKey, ClaimStatus, RoomGauge, StoreError, StoredOutcome};
 
 /// Records that are kept unless told otherwise.
 const CLAIMS_MAX: usize = 1_000_000;
@@ -21,6 +21,10 @@ const EXPIRED_PER_CLAIM: usize = 8;
 const EXPIRED_COUNTED: usize = 1000;
 /// From so many tenths of the bound on, the store warns.
 const NEARLY_FULL_TENTHS: usize = 8;
+/// From so many tenths on, the completed claims of groups give way.
+const SHORT_TENTHS: usize = 7;
+/// Groups keep the bound divided by this in any case, for the events that may still be redelivered.
+const SPARED_SHARES: usize = 8;
 
 /// The claims of all keys.
 #[derive(Debug)]
@@ -28,6 +32,11 @@ pub(super) struct ClaimRecords {
     most: usize,
     by_key: HashMap<Arc<ClaimKey>, ClaimRecord>,
     by_expiry: BTreeMap<(Instant, u64), Arc<ClaimKey>>,
+    /// The completed claims of groups, oldest first: the time of each, and its place in `by_expiry`.
+    of_groups: VecDeque<(Instant, (Instant, u64))>,
+    /// When one of those was last dropped, and its age.
+    dropped: Option<(Instant, Duration)>,
+    gauge: RoomGauge,
     /// Since it was less than half full.
     warned: bool,
     /// Records besides its own that claims looked at.
@@ -62,7 +71,7 @@ impl ClaimRecord {
     }
 
     /// The place of the claim in the order of expiry.
-    fn expiry(&self) -> (Instant, u64) {
+    pub(super) fn expiry(&self) -> (Instant, u64) {
         let at = self.done.as_ref().map_or(self.lease_until + self.remembered, |done| done.kept_until);
         (at, self.number)
     }
@@ -74,6 +83,9 @@ impl Default for ClaimRecords {
             most: CLAIMS_MAX,
             by_key: HashMap::new(),
             by_expiry: BTreeMap::new(),
+            of_groups: VecDeque::new(),
+            dropped: None,
+            gauge: RoomGauge::default(),
             warned: false,
             #[cfg(test)]
             looked_at: 0,
@@ -123,8 +135,30 @@ impl ClaimRecords {
         Some(changed)
     }
 
+    pub(super) fn note_of_group(&mut self, now: Instant, expiry: (Instant, u64)) {
+        while self.of_groups.front().is_some_and(|(_, (until, _))| *until <= now) {
+            self.of_groups.pop_front();
+        }
+        self.of_groups.push_back((now, expiry));
+    }
+
+    fn drop_oldest_of_group(&mut self) {
+        while self.of_groups.len() > self.most.div_ceil(SPARED_SHARES)
+            && let Some((completed, expiry)) = self.of_groups.pop_front()
+        {
+            if let Some(key) = self.by_expiry.remove(&expiry) {
+                self.by_key.remove(&key);
+                self.dropped = Some((Instant::now(), completed.elapsed()));
+                return;
+            }
+        }
+    }
+
     /// Adds the record of a key that has none, unless the store is full.
     pub(super) fn insert(&mut self, key: &ClaimKey, record: ClaimRecord) -> Result<(), StoreError> {
+        if self.count() >= self.most.saturating_mul(SHORT_TENTHS) / 10 {
+            self.drop_oldest_of_group();
+        }
         if self.count() >= self.most {
             return Err(StoreError::refused(format!("the in-process store is full: {} claims", self.most)));
         }
@@ -159,14 +193,17 @@ impl ClaimRecords {
     pub(super) fn warning(&self, now: Instant) -> Option<String> {
         // Those that expired make room, though no claim has come to forget them.
         let expired = self.by_expiry.range(..=(now, u64::MAX)).take(EXPIRED_COUNTED).count();
-        (expired < EXPIRED_COUNTED && self.is_nearly_full(self.count() - expired)).then(|| {
+        let forecast = self.gauge.forecast(self.count() as u64, self.most as u64);
+        let level = (expired < EXPIRED_COUNTED && self.is_nearly_full(self.count() - expired)).then(|| {
             format!(
-                "{} of {} claims are in use; at the limit, idempotent commands are rejected. Raise `claims_max` of the \
+                "{} of {} claims are in use{forecast}; at the limit, idempotent commands are rejected. Raise `claims_max` of the \
                  in-process stores, shorten the `retention`, or use stores on NATS or Redis",
                 self.count(),
                 self.most,
             )
-        })
+        });
+        let dropped = self.dropped.filter(|(at, _)| now - *at < RoomGauge::DROP_SHOWN_FOR);
+        level.or_else(|| dropped.map(|(_, age)| RoomGauge::shorter_window(age) + "; raise `claims_max`"))
     }
 
     pub(super) fn count(&self) -> usize {
