@@ -240,8 +240,8 @@ impl App {
 
     /// Adds a readiness check for a dependency of your handlers, such as a database.
     ///
-    /// The node is not ready while `check` fails or takes longer than 500 ms. The check runs at startup, every few
-    /// seconds, and each time the node's health is requested.
+    /// The node is degraded if `check` takes longer than 500 ms, and not ready if it has not passed for 3 s.
+    /// The check runs at startup, every few seconds, and each time the node's health is requested.
     #[doc(alias = "readiness")]
     #[must_use]
     pub fn health_check<C, F, E>(mut self, name: impl Into<String>, check: C) -> Self

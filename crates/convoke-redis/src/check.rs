@@ -1,6 +1,7 @@
 //! Whether a server is one we can work with.
 
 mod layout;
+mod memory;
 mod report;
 mod rights;
 mod server;
@@ -17,6 +18,7 @@ use crate::keys::StoreKeys;
 use crate::pool::{RedisOperation, WatchedConnection};
 pub(crate) use layout::LayoutWatch;
 use layout::OtherLayout;
+pub(crate) use memory::MemoryWatch;
 pub(crate) use rights::missing;
 use topology::of_servers;
 pub(crate) use writes::probe_writes;

@@ -68,6 +68,7 @@ impl IdempotencyStore for Stores {
     ) -> BoxFuture<'a, Result<bool, StoreError>> {
         Box::pin(async move {
             let record = self.inner.keys.claim(key);
+            let retention = self.inner.memory.retention(key, retention);
             let complete = COMPLETE.call(&[&record]).replicated();
             self.run(self.add_outcome(complete, &record, holder, &outcome, retention)?).await?.next()
         })
@@ -129,8 +130,14 @@ impl IdempotencyStore for Stores {
             if let Some(finding) = missing {
                 return Err(StoreError::refused(finding.to_string()));
             }
-            probe_writes(&self.inner.link, &self.inner.keys).await
+            probe_writes(&self.inner.link, &self.inner.keys).await?;
+            self.inner.memory.read(&self.inner.link).await;
+            Ok(())
         })
+    }
+
+    fn warning(&self) -> Option<String> {
+        self.inner.memory.gauge.warning()
     }
 }
 

@@ -204,7 +204,8 @@ impl Stores {
     ) -> Result<ScriptCall<'a>, StoreError> {
         let pad = |call: ScriptCall<'a>, values| (0..values).fold(call, |call, _| call.bytes(b""));
         Ok(match record {
-            CompletionRecord::Claim { holder, outcome, retention, .. } => {
+            CompletionRecord::Claim { key: claim, holder, outcome, retention } => {
+                let retention = self.inner.memory.retention(claim, retention);
                 self.add_outcome(call.text("claim"), key, holder, outcome, retention)?
             }
             CompletionRecord::Checkpoint { record, expected, .. } => {

@@ -11,7 +11,7 @@ use convoke_core::{
 use redis::Value;
 use tracing::warn;
 
-use crate::check::{LayoutWatch, examine};
+use crate::check::{LayoutWatch, MemoryWatch, examine};
 use crate::config::Config;
 use crate::connection::Connection;
 use crate::error::{Error, ErrorKind};
@@ -32,6 +32,7 @@ pub(crate) struct RedisStoresInner {
     pub(crate) link: Arc<WatchedConnection>,
     pub(crate) keys: StoreKeys,
     pub(crate) layout: Arc<LayoutWatch>,
+    pub(crate) memory: MemoryWatch,
     pub(crate) recent_fences: RecentFences,
     pub(crate) channel: String,
     pub(crate) waiters: Arc<RecordWaiters>,
@@ -84,6 +85,7 @@ impl Stores {
             layout: LayoutWatch::new(Arc::clone(&link), keys.clone()),
             link,
             keys,
+            memory: MemoryWatch::default(),
             recent_fences: RecentFences::new(config.partitions),
             channel,
             waiters,

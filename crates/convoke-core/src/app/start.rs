@@ -27,7 +27,7 @@ use crate::{
     in_process::{InProcessStores, prepare_waiting_work},
     message::{MessageKind, start_error::Error},
     runtime::{
-        claim::Leases,
+        claim::{ClaimQueues, Leases},
         consumer::{ConsumerHandlers, ConsumerService, ForwardedAnswer},
         dispatch::{EndpointServer, HandlerEndpoint, HandlerInfo},
         fresh::{FreshViews, ViewGaps},
@@ -221,6 +221,7 @@ fn shared(
         tenant_header,
         outage_lines: OutageLines::default(),
         newer_records: NewerRecords::default(),
+        claim_queues: ClaimQueues::default(),
         problems: Arc::default(),
         stopping: watch::Sender::new(false),
     }

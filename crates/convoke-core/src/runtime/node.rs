@@ -40,7 +40,7 @@ use crate::{
 
 pub(crate) use activity::NodeActivity;
 pub(crate) use failing_handlers::{EventFate, FailingHandlers};
-pub(crate) use health_check::{HealthCheck, LastFine};
+pub(crate) use health_check::{AWAY_MAX, HealthCheck, LastFine};
 pub(crate) use pauses::{NodePauses, StoredPause, why_never_paused};
 pub(crate) use stream_gaps::StreamGaps;
 pub(crate) use waiting_events::{NodeBacklogs, WaitCause, WaitingEvents};

@@ -20,7 +20,7 @@ use crate::{
         test_clock::Timer,
     },
     config::Config,
-    runtime::{outbox::OutboxRelay, pairing::PairingGuard, problems::NodeProblems},
+    runtime::{claim::ClaimQueues, outbox::OutboxRelay, pairing::PairingGuard, problems::NodeProblems},
 };
 
 /// The pause between calls to a store or broker that is unavailable.
@@ -56,6 +56,7 @@ pub(crate) struct NodeShared {
     pub(crate) outage_lines: OutageLines,
     pub(crate) problems: Arc<NodeProblems>,
     pub(crate) newer_records: NewerRecords,
+    pub(crate) claim_queues: ClaimQueues,
     pub(crate) stopping: watch::Sender<bool>,
 }
 

@@ -164,6 +164,11 @@ if parts > 0 then
 end
 
 -- 3. Record. The rows come first: where the user may not write them, this ends here, and nothing was recorded.
+if kind == 'claim' then
+  -- The handler has run, so a full Redis must take its outcome. Redis lets a script finish once it has made a write, and
+  -- this one changes nothing, because a claim always has an expiry.
+  redis.call('PEXPIRE', KEYS[1], ARGV[5], 'NX')
+end
 for _, slot in ipairs(slots) do
   slot.places = {}
   for row = 1, slot.count do

@@ -11,6 +11,7 @@ mod promises;
 mod readiness;
 mod recent_fences;
 mod replication;
+mod room;
 mod secured;
 mod sentinel;
 mod shards;

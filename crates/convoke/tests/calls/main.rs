@@ -17,4 +17,5 @@ mod other_languages;
 mod pauses;
 mod pipeline;
 mod reports;
+mod strained_stores;
 mod tenants;
