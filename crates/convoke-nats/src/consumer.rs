@@ -10,6 +10,7 @@ mod caught_up;
 mod checkpoint_batch;
 mod declaration;
 mod delivery;
+mod group_progress;
 mod heartbeat;
 mod history;
 mod in_flight;
@@ -100,6 +101,8 @@ pub(crate) struct ConsumerCursor {
     /// Events up to this one are handed over one at a time: one of them may have ended the node.
     suspects_until: u64,
     caught_up: CaughtUp,
+    /// Set if the next attach of a group's consumer has to go back.
+    restored: Option<group_progress::RestoredStore>,
     /// The limit on enqueued commands in flight, which depends on the node's other queues.
     window: Option<JobWindow>,
 }
@@ -137,7 +140,7 @@ impl EventConsumer {
                     backoff.reset();
                     self.server.health.consumer_runs(&self.label());
                     attached.take().map(|attached| attached.send(Ok(())));
-                    let why = match session::run(&self, consumer, &mut cursor).await {
+                    let why = match group_progress::run_session(&self, consumer, &mut cursor).await {
                         SessionEnd::Left => return,
                         SessionEnd::Lost(why) => why,
                         SessionEnd::HandedBack | SessionEnd::Lacks(_) => "an event was nacked".into(),

@@ -73,7 +73,7 @@ pub(crate) struct ConsumerHandlers {
 enum Tracking {
     /// In the node's checkpoint.
     Node(Box<NodeCheckpoint>),
-    /// By a claim that the nodes of this group share.
+    /// By a claim that the nodes of this group share, and later by the group's record of progress.
     Group(String),
     /// Only in memory, for fresh queries. A view is filled again at every start.
     View,
@@ -223,13 +223,13 @@ impl ConsumerHandlers {
 
     /// Runs one handler for one message, unless it is done already or the message is parked.
     async fn handle(&self, work: &HandlerWork, key: Option<&str>) -> WorkDone {
-        if NodeRun::of(self, work).is_some_and(|run| run.is_done()) {
+        if NodeRun::of(self, work).is_some_and(|run| run.is_done()) || claimed_run::is_recorded(self, work) {
             work.count_repeat();
             return WorkDone::Handled;
         }
         match key {
             Some(key) if work.endpoint().parks() || work.arrived.holds => {
-                Box::pin(parking::handle_or_park(self, key, work)).await
+                work.note_end(Box::pin(parking::handle_or_park(self, key, work)).await)
             }
             _ if work.arrived.is_dropped() => WorkDone::Handled,
             _ => self.run(work).await,
@@ -276,6 +276,7 @@ impl ConsumerHandlers {
         let servers = self.handlers.get(&*arrived.incoming.name).into_iter().flatten();
         for server in servers.filter(|server| arrived.is_for(&server.endpoint.info.title)) {
             self.policy.report(server, arrived, self.policy.final_fate(), &failed);
+            arrived.note_progress(&server.endpoint.info.title, false);
         }
         if self.policy.on_give_up == GiveUp::Skip {
             self.note_handled(arrived);

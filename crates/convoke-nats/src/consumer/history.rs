@@ -53,7 +53,11 @@ impl EventConsumer {
         Ok(Some(from))
     }
 
-    async fn confirmed_loss(&self, stream: &StreamInfo, known: ResumePoint) -> Result<Option<u64>, ApiError> {
+    pub(super) async fn confirmed_loss(
+        &self,
+        stream: &StreamInfo,
+        known: ResumePoint,
+    ) -> Result<Option<u64>, ApiError> {
         let lost_from = self.loss(stream, known).await?;
         let is_replicated = stream.config["num_replicas"].as_u64().is_some_and(|replicas| replicas > 1);
         if lost_from.is_none() || !is_replicated || stream.epoch() != known.next.epoch {

@@ -92,6 +92,9 @@ impl UnsettledEvents {
     pub(super) fn len(&self) -> usize {
         self.events.lock().len()
     }
+    pub(super) fn sequences(&self) -> Vec<u64> {
+        self.events.lock().keys().copied().collect()
+    }
     pub(super) fn oldest(&self) -> Option<u64> {
         self.events.lock().first_key_value().map(|(sequence, _)| *sequence)
     }

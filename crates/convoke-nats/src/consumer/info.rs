@@ -9,6 +9,9 @@ pub(super) const READ_UNTIL: &str = "convoke-read-until";
 /// Metadata: events up to this sequence number were delivered before a rewind or a restore of the store.
 pub(super) const REPEATS_UNTIL: &str = "convoke-repeats-until";
 
+/// Metadata: the consumer has gone back, because the store lost the group's record of progress with this serial number.
+pub(super) const RESTORED: &str = "convoke-restored";
+
 /// Metadata: the wire names that a node reads only for live streams.
 pub(super) const LIVE: &str = "convoke-live";
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{
-    ATTACH_BACKOFF, AttachedConsumer, ConsumerCursor, EventConsumer, GroupSelection,
-    session::{self, SessionEnd},
+    ATTACH_BACKOFF, AttachedConsumer, ConsumerCursor, EventConsumer, GroupSelection, group_progress,
+    session::SessionEnd,
 };
 use crate::base::error::Error;
 
@@ -43,7 +43,7 @@ impl EventConsumer {
         };
         self.server.health.consumer_runs(label);
         cursor.flight.mend();
-        let end = session::run(self, attached, cursor).await;
+        let end = group_progress::run_session(self, attached, cursor).await;
         if matches!(end, SessionEnd::Left | SessionEnd::Lacks(_)) {
             self.settle_all(cursor).await;
         }
@@ -73,7 +73,9 @@ impl EventConsumer {
                     Some(last) => Some(self.progress(&stream, &format!("{prefix}{last}")).await?),
                     None => self.check_namespace().await.map(|()| None)?,
                 };
-                let config = selection.successor(self, &state, previous.as_ref(), replaced_from).await?;
+                let restored = cursor.restored.take(); // if this attach fails, the next session finds it again
+                let config =
+                    selection.successor(self, &state, previous.as_ref(), replaced_from, restored).await?;
                 self.write(&stream, &self.name, config, "create").await?
             }
         };

@@ -63,6 +63,10 @@ impl ReadPosition {
         Ok(skipped)
     }
 
+    pub(super) fn has_delivery(&self) -> bool {
+        self.number > 0
+    }
+
     /// Notes a heartbeat, with the server's last delivery number and position. Returns `true` if nothing up to there is missing.
     pub(super) fn idle(&mut self, number: u64, sequence: u64) -> bool {
         let is_complete = self.shared || number == self.number;

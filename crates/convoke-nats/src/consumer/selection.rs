@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 
 use super::{
     EventConsumer,
-    info::{ConsumerInfo, LIVE, READ_UNTIL, REPEATS_UNTIL},
+    group_progress::RestoredStore,
+    info::{ConsumerInfo, LIVE, READ_UNTIL, REPEATS_UNTIL, RESTORED},
 };
 use crate::{
     base::{
@@ -66,6 +67,19 @@ impl TypePositions {
 }
 
 impl ConsumerInfo {
+    /// For each type that it reads, the sequence number before which its events are acknowledged unhandled.
+    pub(super) fn type_starts(&self, subjects: &NodeSubjects) -> BTreeMap<String, u64> {
+        let TypePositions(positions) = TypePositions::of(self);
+        let start = |name: &str| (name.to_owned(), positions.get(name).copied().unwrap_or(1));
+        names_of(self, subjects).into_iter().map(start).collect()
+    }
+
+    /// The selection that it reads.
+    pub(super) fn selection(&self, subjects: &NodeSubjects) -> GroupSelection {
+        let rewind = self.metadata(REWIND).map(|id| GroupRewind { id, sequence: u64::MAX });
+        GroupSelection { names: self.type_starts(subjects).into_keys().collect(), rewind, mixed: false }
+    }
+
     /// For each type that it reads or has read, the first sequence number that may be unsettled in a stream that ends before `end`.
     /// Live streams do not count.
     pub(crate) fn unsettled_from(&self, subjects: &NodeSubjects, end: u64) -> BTreeMap<String, u64> {
@@ -96,6 +110,7 @@ impl GroupSelection {
         stream: &StreamInfo,
         previous: Option<&ConsumerInfo>,
         replaced_from: Option<u64>,
+        restored: Option<RestoredStore>,
     ) -> Result<Value, Error> {
         let (mut positions, mut start, mut read_until) = (BTreeMap::new(), stream.first_kept(), 0);
         let (mut unread_from, mut repeats_until) = (BTreeMap::new(), 0);
@@ -103,13 +118,18 @@ impl GroupSelection {
             let next =
                 consumer.start_within(stream, previous.next_unacknowledged(), previous.read_until()).await?;
             unread_from = self.unread_from(consumer, stream, previous, next);
-            repeats_until = previous.repeats_until(self.pending_rewind(previous).is_some());
+            let rewind =
+                self.pending_rewind(previous).into_iter().chain(restored.as_ref().map(|to| to.floor)).min();
+            repeats_until = previous.repeats_until(rewind.is_some());
             positions = TypePositions::of(previous).0;
             for name in names_of(previous, &consumer.names) {
                 let position = positions.entry(name.to_owned()).or_default();
                 *position = next.max(*position);
             }
-            let back_to = self.pending_rewind(previous).into_iter().chain(replaced_from).min();
+            // A type that was added after the backup starts again as a new one does.
+            positions
+                .retain(|name, _| restored.as_ref().is_none_or(|restored| restored.names.contains(name)));
+            let back_to = rewind.into_iter().chain(replaced_from).min();
             positions
                 .values_mut()
                 .for_each(|position| *position = back_to.unwrap_or(u64::MAX).min(*position));
@@ -131,6 +151,7 @@ impl GroupSelection {
             REPEATS_UNTIL: repeats_until.to_string(),
             UNREAD_FROM: json!(unread_from).to_string(),
             POSITIONS: json!(positions).to_string(),
+            RESTORED: json!(restored.map(|restored| restored.serial)).to_string(),
             REWIND: json!(self.rewind.map(|rewind| rewind.id)).to_string(),
         });
         Ok(config)

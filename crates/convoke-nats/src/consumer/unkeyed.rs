@@ -4,7 +4,7 @@
 //! selection creates a successor, `<name>=unkeyed=<generation>`. The first consumer is then retired and not removed: after a
 //! rollback, a node of format 2 would create it again at the beginning of the stream.
 
-use super::{AttachedConsumer, ConsumerCursor, ConsumerInfo, EventConsumer, GroupSelection};
+use super::{AttachedConsumer, ConsumerCursor, ConsumerInfo, EventConsumer, GroupSelection, info::RESTORED};
 use crate::base::{
     error::Error,
     subjects::{ConsumerPartitions, StreamSource},
@@ -27,13 +27,30 @@ impl EventConsumer {
         let stream = self.names.stream(self.source);
         let state = self.stream_state(&stream, cursor).await?;
         self.find_replacement(&state, cursor.resume_point(), cursor).await?;
-        let info = match self.generations(&stream, &self.unkeyed_prefix()).await?.last() {
+        let latest = self.generations(&stream, &self.unkeyed_prefix()).await?.pop();
+        let mut info = match latest {
             None => self.find_or_create(&stream, cursor).await?,
             Some(generation) => {
-                let current = self.unkeyed_successor(*generation);
+                let current = self.unkeyed_successor(generation);
                 current.compare(&stream, self.progress(&stream, &current.name).await?, cursor).await?
             }
         };
+        // Another member may have gone back already. If this attach fails, the next session finds the restore again.
+        if let Some(restored) = cursor.restored.take().filter(|to| info.metadata(RESTORED) < Some(to.serial))
+        {
+            let (next, selection) =
+                (self.unkeyed_successor(latest.map_or(1, |latest| latest + 1)), info.selection(&self.names));
+            let config = selection.successor(&next, &state, Some(&info), None, Some(restored)).await?;
+            let successor = self.write(&stream, &next.name, config, "create").await?;
+            // Only its removal makes the other members attach again, so the first consumer is created anew to be retired.
+            self.remove(&stream, &info.name).await?;
+            if latest.is_none() {
+                let mut retired = self.config();
+                retired["filter_subjects"] = self.filters(&[RETIRED.to_owned()]).into();
+                self.write(&stream, &self.name, retired, "create").await?;
+            }
+            info = successor;
+        }
         let next = info.next_unacknowledged();
         let start = self.start_within(&state, next, info.read_until()).await?;
         if info.read_until().is_none_or(|read| next.max(read + 1) < start) {
@@ -52,7 +69,7 @@ impl EventConsumer {
         if !selection.is_read_by(&current, &self.names) || selection.mixed && latest.is_none() {
             let state = self.events().info().await.map_err(|error| self.failed(&error))?;
             let next = self.unkeyed_successor(latest.map_or(1, |latest| latest + 1));
-            let config = selection.successor(&next, &state, Some(&current), None).await?;
+            let config = selection.successor(&next, &state, Some(&current), None, None).await?;
             self.write(&stream, &next.name, config, "create").await?;
         } else if generations.pop().is_none() {
             return Ok(false);

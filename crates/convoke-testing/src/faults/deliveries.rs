@@ -6,7 +6,7 @@ use convoke_core::{
     BoxFuture,
     backend::{
         sync::Mutex,
-        transport::{Consume, InFlightWindow, Incoming, ResumePoint, Settled, StreamNotice},
+        transport::{Consume, GroupProgress, InFlightWindow, Incoming, ResumePoint, Settled, StreamNotice},
     },
     dead_letter::Replay,
 };
@@ -132,6 +132,12 @@ impl Consume for FaultyDeliveries {
 
     fn needs_resume(&self) -> bool {
         self.inner.needs_resume()
+    }
+
+    fn with_progress(&self, part: &str) -> Option<(Arc<GroupProgress>, Arc<dyn Consume>)> {
+        let (progress, inner) = self.inner.with_progress(part)?;
+        let (plan, in_order) = (self.plan.clone(), self.in_order);
+        Some((progress, Arc::new(Self { inner, plan, in_order, tails: Mutex::default() })))
     }
 
     fn notice(&self, notice: StreamNotice) {

@@ -9,6 +9,7 @@ mod gaps;
 mod growth;
 mod large_rows;
 mod killed_without_nats;
+mod group_progress;
 mod late_commits;
 mod ledger;
 mod long_statements;

@@ -1,7 +1,7 @@
 //! How a transport passes events and enqueued commands to their handlers.
-use std::{ops::RangeInclusive, time::SystemTime};
+use std::{ops::RangeInclusive, sync::Arc, time::SystemTime};
 
-use super::{InFlightWindow, Incoming, ResumePoint, StreamNotice};
+use super::{GroupProgress, InFlightWindow, Incoming, ResumePoint, StreamNotice};
 use crate::{BoxFuture, backend::dead_letter::Replay};
 
 /// Handles events that a transport received.
@@ -74,6 +74,13 @@ pub trait Consume: Send + Sync + 'static {
     /// Returns `true` if the checkpoint has moved back. Events are requeued until the transport attaches again.
     fn needs_resume(&self) -> bool {
         false
+    }
+    /// Returns the record of progress of one of a group's consumers, and the consumer to pass that one's events to. Without
+    /// it, the group's claims last for [`event_retention`](super::Transport::event_retention).
+    #[doc(hidden)]
+    fn with_progress(&self, part: &str) -> Option<(Arc<GroupProgress>, Arc<dyn Consume>)> {
+        let _ = part;
+        None
     }
     /// Reports a change in the consumer's stream position. [`save_checkpoint`](Self::save_checkpoint) makes it durable.
     fn notice(&self, notice: StreamNotice) {

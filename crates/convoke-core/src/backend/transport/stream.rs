@@ -82,7 +82,7 @@ pub enum StreamGap {
         /// The first sequence number that was lost.
         from: u64,
     },
-    /// The node's checkpoint lacks events that the node has acknowledged, so its store has lost data.
+    /// A node's checkpoint or a group's record of progress lacks acknowledged events, so the store has lost data.
     CheckpointBehind {
         /// The first sequence number that is delivered again.
         from: u64,

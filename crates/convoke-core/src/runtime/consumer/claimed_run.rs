@@ -1,5 +1,8 @@
 //! Runs a handler under a claim, so that it completes once per message: for groups, jobs and replays.
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use tracing::warn;
@@ -33,7 +36,7 @@ const KEY_REUSED: &str = "the idempotency key was used with another payload, so 
 struct ClaimedRun<'a> {
     consumer: &'a ConsumerHandlers,
     work: &'a HandlerWork,
-    /// A group's claims also count crashes, and last as long as the stream keeps the event.
+    /// A group's claims also count crashes.
     in_group: bool,
     /// The runs under a lost lease, which the next claim continues.
     interrupted: Mutex<Option<Box<Reruns<'a>>>>,
@@ -47,7 +50,23 @@ pub(super) async fn run_in_group(consumer: &ConsumerHandlers, group: &str, work:
         scope: format!("{}:{}:{group}:{}", identity.namespace, identity.service, work.title()),
         key: work.arrived.incoming.envelope.id().to_string(),
     };
-    ClaimedRun::new(consumer, work, true).run(key, 0).await
+    work.note_end(ClaimedRun::new(consumer, work, true).run(key, 0).await)
+}
+
+/// Returns `true` if the group's record of progress says that the handler has handled the event.
+#[inline]
+pub(super) fn is_recorded(consumer: &ConsumerHandlers, work: &HandlerWork) -> bool {
+    let (node, arrived) = (&consumer.node, &work.arrived);
+    let Some((progress, mark)) = arrived.progress.as_ref().and_then(|all| Some((all, arrived.mark()?)))
+    else {
+        return false;
+    };
+    // A store can lose its last commits just before the record covers them. So after a rewind, recent claims decide, unless
+    // the store is short of room and may have dropped them.
+    let asks_claim = mark.position.sequence <= consumer.retries.repeats_until.load(Ordering::Relaxed)
+        && mark.stored.elapsed().unwrap_or_default() < node.config.retention / 2
+        && node.stores.idempotency.warning().is_none();
+    !asks_claim && progress.has_handled(&arrived.incoming.name, work.title(), mark)
 }
 
 /// Runs an enqueued command on this node. It takes the same claim as a sent command, so a key runs once either way.
@@ -116,6 +135,7 @@ impl<'a> ClaimedRun<'a> {
             ClaimEnd::Ran(done) => done,
             ClaimEnd::Done(_) => {
                 work.count_repeat();
+                work.arrived.note_progress(work.title(), true);
                 WorkDone::Handled
             }
             ClaimEnd::KeyReused => {
@@ -163,8 +183,11 @@ impl<'a> ClaimedRun<'a> {
                         StoredOutcome { rejected: false, answer: Bytes::new() }
                     });
                     let retention = steps.as_ref().map(EndedSteps::retention).unwrap_or_default();
-                    let retention = retention.max(self.retention());
+                    let cover = arrived.progress.as_ref().and_then(|progress| progress.cover());
+                    let retention = retention.max(self.retention(cover.is_some()));
                     claim.commit(&outcome, retention, &staged).await?;
+                    arrived.note_progress(handler, true);
+                    drop(cover);
                     if let Some(steps) = steps {
                         Box::pin(steps.forget(node)).await;
                     }
@@ -181,11 +204,12 @@ impl<'a> ClaimedRun<'a> {
         Ok(done)
     }
 
-    /// How long a message is remembered as handled. A group's event can be delivered again for as long as the stream keeps it.
-    fn retention(&self) -> Duration {
+    /// How long a message is remembered as handled. A group's event can be delivered again for as long as the stream keeps it,
+    /// so its claim must last as long, unless the group's record of progress covers it.
+    fn retention(&self, is_covered: bool) -> Duration {
         let node = &self.consumer.node;
         // A store in the process would lose the records at the restart that they are for.
-        let outlasts_stream = self.in_group && node.stores.idempotency.is_shared();
+        let outlasts_stream = self.in_group && !is_covered && node.stores.idempotency.is_shared();
         let in_stream = if outlasts_stream { node.transport.event_retention() } else { None };
         let in_table = || node.transport.in_process().filter(|_| self.in_group)?.group_retention();
         node.config

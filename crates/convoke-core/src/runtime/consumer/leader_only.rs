@@ -119,7 +119,7 @@ impl EnqueuedJob {
             position: self.position.map(|(epoch, sequence)| Position { epoch, sequence }),
             ..incoming
         };
-        Some(ArrivedMessage { incoming: Arc::new(incoming), replay, holds })
+        Some(ArrivedMessage { incoming: Arc::new(incoming), replay, holds, progress: None })
     }
 }
 

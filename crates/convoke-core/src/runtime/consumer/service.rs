@@ -10,7 +10,10 @@ use crate::{
     BoxFuture,
     backend::{
         dead_letter::Replay,
-        transport::{Consume, InFlightWindow, Incoming, Position, ResumePoint, Settled, StreamNotice},
+        transport::{
+            Consume, GroupProgress, InFlightWindow, Incoming, Position, ResumePoint, Settled, StreamMark,
+            StreamNotice,
+        },
     },
     runtime::{dispatch::EndpointServer, live::is_live_handler},
 };
@@ -18,14 +21,40 @@ use crate::{
 /// A consumer as a transport sees it.
 pub(crate) struct ConsumerService(pub(crate) Arc<ConsumerHandlers>);
 
-impl Consume for ConsumerService {
-    fn consume(&self, mut incoming: Incoming) -> BoxFuture<'static, Settled> {
+/// A group's handlers, for the events that one record of progress covers.
+struct RecordedGroup(ConsumerService, Arc<GroupProgress>);
+
+impl Consume for RecordedGroup {
+    fn consume(&self, incoming: Incoming) -> BoxFuture<'static, Settled> {
+        if let Some((position, stored)) = incoming.position.zip(incoming.stored) {
+            self.1.enter(StreamMark::new(position, stored));
+        }
+        self.0.consume_with(incoming, Some(self.1.clone()))
+    }
+
+    fn window(&self) -> Option<InFlightWindow> {
+        self.0.window()
+    }
+
+    fn notice(&self, notice: StreamNotice) {
+        self.0.notice(notice);
+    }
+}
+
+impl ConsumerService {
+    #[inline]
+    fn consume_with(
+        &self,
+        mut incoming: Incoming,
+        progress: Option<Arc<GroupProgress>>,
+    ) -> BoxFuture<'static, Settled> {
         if incoming.envelope.has_key_header
             && let Some(server) = self.0.handlers.get(&*incoming.name).and_then(|servers| servers.first())
         {
             server.endpoint.drop_ignored_key(&self.0.node, &mut incoming.envelope);
         }
-        let (consumer, arrived) = (self.0.clone(), ArrivedMessage::new(incoming, None));
+        let (consumer, arrived) =
+            (self.0.clone(), ArrivedMessage { progress, ..ArrivedMessage::new(incoming, None) });
         let entered = consumer.enter(&arrived); // before the first await, so that the order is the stream's
         Box::pin(async move {
             // A broker still delivers the jobs that were asked for before `job_room` became 0.
@@ -39,6 +68,12 @@ impl Consume for ConsumerService {
                 Settled::HandBack => Settled::HandBack,
             }
         })
+    }
+}
+
+impl Consume for ConsumerService {
+    fn consume(&self, incoming: Incoming) -> BoxFuture<'static, Settled> {
+        self.consume_with(incoming, None)
     }
 
     fn consume_before_checkpoint(&self, incoming: Incoming) -> BoxFuture<'static, Settled> {
@@ -103,6 +138,24 @@ impl Consume for ConsumerService {
 
     fn needs_resume(&self) -> bool {
         self.0.checkpoint().is_some_and(NodeCheckpoint::needs_resume)
+    }
+
+    fn with_progress(&self, part: &str) -> Option<(Arc<GroupProgress>, Arc<dyn Consume>)> {
+        let ConsumerHandlers { node, tracking: Tracking::Group(group), handlers, .. } = &*self.0 else {
+            return None;
+        };
+        let (stores, identity, pairing) = (&node.stores, &node.identity, node.pairing.clone());
+        if !stores.idempotency.is_shared() || !stores.inbox.outlives_node() {
+            return None;
+        }
+        let handlers = handlers.values().flatten().map(|server| &server.endpoint.info);
+        let progress = Arc::new(GroupProgress::new(
+            stores.inbox.clone(),
+            format!("{}:{}:{group}:progress:{part}", identity.namespace, identity.service),
+            handlers.map(|info| (info.name, info.title.to_string())).collect(),
+            Box::new(move || pairing.as_ref().is_none_or(|pairing| pairing.is_paired())),
+        ));
+        Some((progress.clone(), Arc::new(RecordedGroup(Self(self.0.clone()), progress))))
     }
 
     fn notice(&self, notice: StreamNotice) {

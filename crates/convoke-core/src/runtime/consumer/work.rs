@@ -7,7 +7,7 @@ use std::{
 use crate::{
     backend::{
         dead_letter::Replay,
-        transport::{Incoming, Settled, StreamMark},
+        transport::{GroupProgress, Incoming, Settled, StreamMark},
     },
     message::payload::MessageBody,
     runtime::{
@@ -34,6 +34,8 @@ pub(super) struct ArrivedMessage {
     pub(super) replay: Option<Arc<Replay>>,
     /// True if later messages of its key wait behind its dead letter.
     pub(super) holds: bool,
+    /// The record that covers a group's event. Replays have none.
+    pub(super) progress: Option<Arc<GroupProgress>>,
 }
 
 /// The end of a handler's work on a message.
@@ -71,12 +73,19 @@ impl WorkDone {
 impl ArrivedMessage {
     pub(super) fn new(incoming: Incoming, replay: Option<Replay>) -> Self {
         let holds = replay.as_ref().is_some_and(|replay| replay.holds);
-        Self { incoming: Arc::new(incoming), replay: replay.map(Arc::new), holds }
+        Self { incoming: Arc::new(incoming), replay: replay.map(Arc::new), holds, progress: None }
     }
 
     /// The message's position and time, as the checkpoint records them. `None` if it has no position.
     pub(super) fn mark(&self) -> Option<StreamMark> {
         Some(StreamMark::new(self.incoming.position?, self.incoming.stored.unwrap_or(UNIX_EPOCH)))
+    }
+
+    /// Notes in the group's record that a handler has handled the event, or that it was dead-lettered or parked.
+    pub(super) fn note_progress(&self, handler: &str, is_handled: bool) {
+        if let (Some(progress), Some(position)) = (&self.progress, self.incoming.position) {
+            progress.note(&self.incoming.name, handler, position.sequence, is_handled);
+        }
     }
 
     /// Returns `false` if this is a replay for another handler.
@@ -114,6 +123,14 @@ impl ArrivedMessage {
 impl HandlerWork {
     pub(super) fn endpoint(&self) -> &HandlerEndpoint {
         &self.server.endpoint
+    }
+
+    /// Keeps the group's record from covering an event that was dead-lettered or parked.
+    pub(super) fn note_end(&self, done: WorkDone) -> WorkDone {
+        if matches!(done, WorkDone::DeadLettered) {
+            self.arrived.note_progress(self.title(), false);
+        }
+        done
     }
 
     /// Counts that the message was skipped, because it was handled before.

@@ -35,7 +35,7 @@ impl StreamGaps {
     }
 
     pub(crate) fn report(&self, node: &str, subscription: &Subscription, gap: StreamGap) {
-        self.record(node, label(subscription), describe(gap));
+        self.record(node, label(subscription), describe(gap, subscription));
     }
 
     /// Reports that the history went on without some events. `keeper` names the projection that writes it.
@@ -67,7 +67,7 @@ fn label(subscription: &Subscription) -> String {
     }
 }
 
-fn describe(gap: StreamGap) -> (&'static str, String) {
+fn describe(gap: StreamGap, subscription: &Subscription) -> (&'static str, String) {
     match gap {
         StreamGap::Expired { first, last } => (
             EXPIRED,
@@ -83,12 +83,14 @@ fn describe(gap: StreamGap) -> (&'static str, String) {
                  reading continues at {from}"
             ),
         ),
+        // Each of a group's consumers goes back to its own position.
+        StreamGap::CheckpointBehind { .. } if matches!(subscription, Subscription::Group(_)) => (
+            CHECKPOINT_BEHIND,
+            "the store was restored or lost writes, so the events that it no longer records are handled again".to_owned(),
+        ),
         StreamGap::CheckpointBehind { from } => (
             CHECKPOINT_BEHIND,
-            format!(
-                "the store lost the checkpoint's progress, so events from {from} on are handled again; \
-                 if you restored the store, run `convoke group rewind` for each group"
-            ),
+            format!("the store lost the checkpoint's progress, so events from {from} on are handled again"),
         ),
     }
 }

@@ -34,12 +34,17 @@ impl ConsumerSession<'_> {
     /// Notes a delivery. Returns an end if an earlier one is missing.
     pub(super) fn note_delivery(&mut self, delivery: &DeliveryInfo) -> Option<SessionEnd> {
         let is_asking = self.pull.outstanding() > 0;
-        match self.attached.position.as_mut()?.delivered(delivery, is_asking) {
-            Err(_) => return Some(SessionEnd::Lost("a delivery did not arrive".into())),
+        let position = self.attached.position.as_mut()?;
+        // A range's record of progress takes every event before a delivered one for delivered too.
+        let lacks_first = self.consumer.in_order() && !position.has_delivery() && delivery.number > 1;
+        match position.delivered(delivery, is_asking) {
+            result if result.is_err() || lacks_first => {
+                return Some(SessionEnd::Lost("a delivery did not arrive".into()));
+            }
             Ok(Some(skipped)) if self.consumer.settling.checkpoint().is_some() => {
                 self.consumer.consume.passed_over(self.attached.epoch, skipped)
             }
-            Ok(_) => {}
+            _ => {}
         }
         if delivery.sequence < std::mem::take(&mut self.attached.acknowledged) {
             let gap = StreamGap::CheckpointBehind { from: delivery.sequence };
