@@ -8,7 +8,7 @@ use std::{
 
 use super::{App, Built, Discover, mistakes, read_models};
 use crate::{
-    backend::{forward::ByTransport, stores::Stores, transport::NodeIdentity},
+    backend::{forward::ByTransport, transport::NodeIdentity},
     config::is_name,
     handler::{
         OnDead,
@@ -96,7 +96,11 @@ pub(super) fn build(mut app: App) -> Result<Built, BuildError> {
         app.transport.take().unwrap_or_else(|| Arc::new(InProcess::durable(&stores, &app.config)));
     problems.extend(read_models::problems(&infos, &app.kept, &stores));
     if transport.capability().networked {
-        problems.extend(process_local(&infos, &stores));
+        // SQLite will do, because the pairing keeps a second node out.
+        let is_paired = || transport.pairing(&app.config.namespace, &app.name).is_some();
+        if !(stores.idempotency.is_shared() || stores.inbox.has_one_writer() && is_paired()) {
+            problems.extend(process_local(&infos));
+        }
         warnings.extend(mistakes::unnamed_node(&infos).filter(|_| !is_named));
     }
     if !problems.is_empty() {
@@ -377,22 +381,14 @@ fn unhandled(app: &App) -> Vec<String> {
         .collect()
 }
 
-fn process_local(infos: &[&HandlerInfo], stores: &Stores) -> Vec<String> {
-    if stores.idempotency.is_shared() {
-        return Vec::new();
-    }
-    let needy = infos.iter().filter(|HandlerInfo { idempotent, options, limits, read, .. }| {
-        *idempotent
-            || *limits != HandlerLimits::NONE
-            || options.group.is_some()
-            || options.schedule.is_some()
-            || read.projection.is_some()
-    });
-    needy
+fn process_local(infos: &[&HandlerInfo]) -> Vec<String> {
+    infos
+        .iter()
+        .filter(|info| info.needs_one_store())
         .map(|info| {
             format!(
                 "`{}` at {} must run once across all nodes, but other nodes cannot reach these stores: add \
-                 `.stores(..)` on NATS, Redis or Postgres, or change the database from SQLite to Postgres",
+                 `.stores(..)` on NATS, Redis or Postgres",
                 info.title, info.at
             )
         })

@@ -147,13 +147,14 @@ impl Built {
         let activity = NodeActivity::of(endpoints.clone());
         let projections = Projections::new(&shared, &endpoints, self.kept, self.tenant_header.clone());
         let fresh_views = fresh_views(&endpoints);
+        let needs_one_store = endpoints.iter().any(|endpoint| endpoint.info.needs_one_store());
         let (events, requests): (Vec<_>, Vec<_>) =
             endpoints.into_iter().partition(|endpoint| endpoint.info.kind == MessageKind::Event);
         let consumers = consumers(&requests, events);
         let needs_stores = consumers.iter().any(|(subscription, _)| *subscription != Subscription::View)
             || requests.iter().any(|endpoint| endpoint.info.idempotent)
             || projections.iter().next().is_some();
-        shared.pairing = pairing(&shared, needs_stores, &consumers, &projections);
+        shared.pairing = pairing(&shared, needs_stores, needs_one_store, &consumers);
         let inner = Arc::new(NodeInner {
             replaying: AtomicBool::new(consumers.iter().any(|one| one.0 == Subscription::View)),
             endpoints: requests.iter().map(|endpoint| (endpoint.info.name, endpoint.clone())).collect(),
@@ -231,16 +232,16 @@ fn shared(
 fn pairing(
     node: &NodeShared,
     needs_stores: bool,
+    needs_one_store: bool,
     consumers: &[(Subscription, ByName)],
-    projections: &Projections,
 ) -> Option<Arc<PairingGuard>> {
     if node.stores.idempotency.name() == InProcessStores::NAME || !needs_stores && node.relay.is_none() {
         return None;
     }
-    let shares_work =
-        consumers.iter().any(|one| matches!(one.0, Subscription::Jobs | Subscription::Group(_)))
-            || projections.iter().next().is_some();
-    let sides = PairingSides::new(&node.identity, &node.stores, &*node.transport, shares_work)?;
+    let shares_work = needs_one_store
+        || consumers.iter().any(|one| matches!(one.0, Subscription::Jobs | Subscription::Group(_)));
+    let mut sides = PairingSides::new(&node.identity, &node.stores, &*node.transport, shares_work)?;
+    sides.needs_one_store = needs_one_store;
     Some(PairingGuard::new(sides, node.problems.clone()))
 }
 

@@ -81,6 +81,15 @@ pub(crate) struct HandlerInfo {
 }
 
 impl HandlerInfo {
+    /// Returns `true` if the handler is only right while all nodes of its service use the same store.
+    pub(crate) fn needs_one_store(&self) -> bool {
+        self.idempotent
+            || self.limits != HandlerLimits::NONE
+            || self.options.group.is_some()
+            || self.options.schedule.is_some()
+            || self.read.projection.is_some()
+    }
+
     pub(crate) fn replay(&self) -> Option<Replayed> {
         if self.options.view {
             Some(Replayed::View)

@@ -26,8 +26,8 @@ use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
 const PATIENCE: Duration = Duration::from_secs(90);
-const TOLD: [&str; 7] =
-    ["SHOP_DATABASE", "SHOP_NATS", "SHOP_NODE", "SHOP_ACCEPTED", "SHOP_FIRST", "SHOP_SEED", "SHOP_GROUPS"];
+const TOLD: [&str; 6] =
+    ["SHOP_DATABASE", "SHOP_NATS", "SHOP_NODE", "SHOP_ACCEPTED", "SHOP_FIRST", "SHOP_SEED"];
 /// Each producer sends one message at a time, and has one event key.
 const PRODUCERS: i64 = 4;
 /// The most messages that one process sends.
@@ -60,16 +60,11 @@ async fn record(Record(kind, number): Record, mut tx: AnyTx) -> Outcome<Record> 
 
 #[derive(Debug, Clone, Serialize, Deserialize, Command)]
 #[command(name = "killed.order.v1")]
-struct Order {
-    number: i64,
-    is_noted: bool,
-}
+struct Order(i64);
 
 #[handler]
-async fn order(Order { number, is_noted }: Order, cx: &Context, mut tx: AnyTx) -> Outcome<Order> {
-    if is_noted {
-        cx.publish(Noted { key: PRODUCERS + number, kind: "staged event".into(), number });
-    }
+async fn order(Order(number): Order, cx: &Context, mut tx: AnyTx) -> Outcome<Order> {
+    cx.publish(Noted { key: PRODUCERS + number, kind: "staged event".into(), number });
     cx.enqueue_after(Duration::from_millis(DELAY_MS_MAX), Record("staged job".into(), number));
     enter(&mut tx, "job", number).await
 }
@@ -118,16 +113,12 @@ async fn refund(Refund(number): Refund, mut tx: AnyTx) -> Outcome<Refund> {
 }
 
 /// Sends messages, and appends to the file the entries that each accepted one must cause.
-async fn produce(mediator: Mediator, mut accepted: &File, first: i64, has_groups: bool, mut rng: StdRng) {
+async fn produce(mediator: Mediator, mut accepted: &File, first: i64, mut rng: StdRng) {
     let key = first % PRODUCERS;
     for number in (first..first + MESSAGES_MAX - PRODUCERS).filter(|number| number % PRODUCERS == key) {
         let delay = Duration::from_millis(rng.random_range(1..DELAY_MS_MAX));
-        let placed = Order { number, is_noted: has_groups };
-        let (is_accepted, kinds): (_, &[&str]) = match rng.random_range(0..if has_groups { 8 } else { 4 }) {
-            0 | 1 if has_groups => {
-                (mediator.enqueue(placed).await.is_ok(), &["job", "staged event", "staged job"])
-            }
-            0 | 1 => (mediator.enqueue(placed).await.is_ok(), &["job", "staged job"]),
+        let (is_accepted, kinds): (_, &[&str]) = match rng.random_range(0..8) {
+            0 | 1 => (mediator.enqueue(Order(number)).await.is_ok(), &["job", "staged event", "staged job"]),
             2 => {
                 (mediator.enqueue(Record("delayed".into(), number)).after(delay).await.is_ok(), &["delayed"])
             }
@@ -145,12 +136,9 @@ async fn produce(mediator: Mediator, mut accepted: &File, first: i64, has_groups
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "the node of the tests below"]
 async fn node_process() {
-    let [database, nats, node, accepted, first, seed, groups] = TOLD.map(|name| env::var(name).unwrap());
-    let has_groups = groups == "true";
-    let mut app = App::new("shop").edition(2027).node(node).function(record).function(order).function(refund);
-    if has_groups {
-        app = app.awaits::<Paid>().function(await_payment).function(book);
-    }
+    let [database, nats, node, accepted, first, seed] = TOLD.map(|name| env::var(name).unwrap());
+    let app = App::new("shop").edition(2027).node(node).function(record).function(order).function(refund);
+    let app = app.awaits::<Paid>().function(await_payment).function(book);
     let mut app = Database::connect(&database).await.unwrap().add_to(app);
     if !nats.is_empty() {
         app = app.transport(nats::Transport::connect(nats).await.unwrap());
@@ -162,9 +150,8 @@ async fn node_process() {
     let load = async {
         let Ok(seed) = seed.parse() else { return };
         let (mut rng, first) = (StdRng::seed_from_u64(seed), first.parse::<i64>().unwrap());
-        let producer = |key| {
-            produce(node.mediator(), &accepted, first + key, has_groups, StdRng::seed_from_u64(rng.random()))
-        };
+        let producer =
+            |key| produce(node.mediator(), &accepted, first + key, StdRng::seed_from_u64(rng.random()));
         join_all((0..PRODUCERS).map(producer)).await;
     };
     tokio::select! {
@@ -180,8 +167,6 @@ struct Shop {
     folder: TempDir,
     rng: StdRng,
     starts: i64,
-    /// Whether the service has a group and a workflow, whose waits also use one.
-    has_groups: bool,
 }
 
 impl Shop {
@@ -192,7 +177,7 @@ impl Shop {
         let database = Database::connect(&url).await.unwrap();
         database.migrate("shop", TABLES).await.unwrap();
         File::create(folder.path().join("accepted")).unwrap();
-        Self { url, database, folder, rng: StdRng::seed_from_u64(seed), starts: 0, has_groups: true }
+        Self { url, database, folder, rng: StdRng::seed_from_u64(seed), starts: 0 }
     }
 
     /// The node's ID is sometimes that of the killed process, and sometimes another.
@@ -205,7 +190,6 @@ impl Shop {
             self.folder.path().join("accepted").display().to_string(),
             (self.starts * MESSAGES_MAX).to_string(),
             if has_load { self.rng.random::<u64>().to_string() } else { String::new() },
-            self.has_groups.to_string(),
         ];
         TestProcess::start("killed_without_nats::node_process", TOLD.into_iter().zip(told)).await
     }
@@ -304,8 +288,6 @@ async fn kill_and_move(is_postgres: bool) {
         shop.all_handled().await;
         drop(node);
 
-        // On NATS, a group needs a store that all nodes can reach.
-        shop.has_groups = is_postgres;
         shop.kill_under_load(kills).await;
         drop(shop.start(Some(&nats), false).await); // it may still be moving messages
         let _node = shop.start(Some(&nats), false).await;

@@ -123,7 +123,7 @@ impl Store {
         }
     }
 
-    /// SQLite takes no idempotent commands over NATS.
+    /// With an idempotent command, SQLite would allow only one node.
     fn app(&self, node: &str) -> App {
         if matches!(self, Self::Sqlite(_)) { App::new("shop").node(node).function(note) } else { shop(node) }
     }
@@ -269,6 +269,24 @@ async fn nodes_whose_store_hangs_still_keep_out_a_node_that_lacks_its_setting() 
     redis.pause();
     let error = Store::Nats(nats.url()).rejects(fast(&nats)).await;
     mentions(&error, &["was last used with the redis store", "given the nats store", "is running"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_that_needs_one_store_runs_on_sqlite_and_nats_with_one_node_at_a_time() {
+    let Some([nats]) = servers().await else { return };
+    let (file, other) = (Store::sqlite(), Store::sqlite());
+    let first = ready(start(shop("n1"), file.connect().await, fast(&nats)).await).await;
+    commit(&first, 0..3).await;
+    holds_events(&nats, 3).await;
+    // To the broker, a copy of the file looks like the file itself.
+    for store in [&other, &file] {
+        let error = start(shop("n2"), store.connect().await, fast(&nats)).await.unwrap_err();
+        mentions(&error.to_string(), &["`n1`", "only one node", "Postgres"]);
+    }
+    assert_eq!(problem(&first).await, None);
+    first.stop().await;
+    let second = ready(start(shop("n2"), file.connect().await, fast(&nats)).await).await;
+    assert_eq!(problem(&second).await, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,6 +4,7 @@ use std::{mem, sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{SCOPE_SUFFIX, record::PairingRecord};
 use crate::{
@@ -38,6 +39,8 @@ pub(crate) struct PairingSides {
     bound: usize,
     /// False for a store that only one node can reach, such as SQLite.
     is_shared: bool,
+    /// True if all nodes must use the same store. With one that is not shared, this must then be the only node.
+    pub(crate) needs_one_store: bool,
     is_guarded: bool,
     /// True if an operator has confirmed the pairing.
     pub(super) is_adopting: bool,
@@ -90,6 +93,7 @@ impl PairingSides {
             names: [stores.idempotency.name(), capability.name],
             bound: 1 + usize::from(broker.is_some() && shares_work),
             is_shared: stores.idempotency.is_shared(),
+            needs_one_store: false,
             is_guarded: broker.as_ref().is_some_and(|broker| broker.profile > Profile::Fast),
             sides: [stores.inbox.clone()].into_iter().chain(broker.map(|broker| broker.records)).collect(),
             is_adopting: false,
@@ -145,9 +149,22 @@ impl PairingSides {
         self.load(STORE).await.is_ok_and(|record| record.value.partner == Some(pair.ids[BROKER]))
     }
 
-    /// The ID that a side names. To the broker, all stores that are not shared count as one.
+    /// The ID that a side names. To the broker, all stores that are not shared count as one, unless the service needs a single
+    /// store. Then the ID also depends on the node, because a second node may have been given a copy of the file.
     fn partner(&self, side: usize, ids: [Uuid; 2]) -> Uuid {
-        if side == BROKER && !self.is_shared { Uuid::max() } else { ids[1 - side] }
+        if side == STORE || self.is_shared {
+            ids[1 - side]
+        } else if self.needs_one_store {
+            Uuid::from_u64_pair(xxh3_64(self.identity.node.as_bytes()), ids[STORE].as_u64_pair().1)
+        } else {
+            Uuid::max()
+        }
+    }
+
+    /// Returns `true` if the broker may have been used with this node's unshared store, under another node ID or other handlers.
+    fn may_be_own_file(&self, side: usize, partner: Uuid, ids: [Uuid; 2]) -> bool {
+        let is_own = partner.is_max() || partner.as_u64_pair().1 == ids[STORE].as_u64_pair().1;
+        side == BROKER && !self.is_shared && is_own
     }
 
     /// Returns `true` if neither side has a record.
@@ -222,19 +239,23 @@ impl PairingSides {
             found.foreign.iter().find(|side| found.records[**side].value.answers != answers[**side]);
         let Some(side) = answered else { return Ok(found) };
         let node = found.records[*side].value.node.escape_debug();
-        Err(self.rejection(
-            &found,
-            &format!(
-                "The node `{node}` of that pairing is running. Check NATS_URL, REDIS_URL and DATABASE_URL, or stop those nodes first"
-            ),
-        ))
+        let fix = if *side == BROKER && !self.is_shared && self.needs_one_store {
+            "On SQLite, this service can have only one node: stop the other one, or give all nodes one Postgres database"
+        } else {
+            "Check NATS_URL, REDIS_URL and DATABASE_URL, or stop those nodes first"
+        };
+        Err(self.rejection(&found, &format!("The node `{node}` of that pairing is running. {fix}")))
     }
 
     /// Decides on a pairing none of whose nodes is running. Returns its description if an operator should know of the change.
     fn may_replace(&self, found: &Found) -> Result<Option<String>, Unpaired> {
         let foreign = || found.foreign.iter().map(|side| &found.records[*side].value);
-        if foreign().all(|record| record.partner == Some(Uuid::nil())) {
-            return Ok(None); // the service gets its first broker, or the conflict has ended
+        let is_expected = |side: &usize| {
+            let partner = found.records[*side].value.partner;
+            partner.is_some_and(|id| id.is_nil() || self.may_be_own_file(*side, id, found.pair.ids))
+        };
+        if found.foreign.iter().all(is_expected) {
+            return Ok(None); // the service gets its first broker, keeps its file, or the conflict has ended
         }
         if self.is_adopting || !self.is_guarded && foreign().all(|record| !record.is_guarded) {
             return Ok(Some(self.describe(found)));

@@ -209,7 +209,8 @@ impl<'a> ClaimedRun<'a> {
     fn retention(&self, is_covered: bool) -> Duration {
         let node = &self.consumer.node;
         // A store in the process would lose the records at the restart that they are for.
-        let outlasts_stream = self.in_group && !is_covered && node.stores.idempotency.is_shared();
+        let lasts = node.stores.idempotency.is_shared() || node.transport.capability().networked;
+        let outlasts_stream = self.in_group && !is_covered && lasts;
         let in_stream = if outlasts_stream { node.transport.event_retention() } else { None };
         let in_table = || node.transport.in_process().filter(|_| self.in_group)?.group_retention();
         node.config

@@ -145,7 +145,7 @@ impl Consume for ConsumerService {
             return None;
         };
         let (stores, identity, pairing) = (&node.stores, &node.identity, node.pairing.clone());
-        if !stores.idempotency.is_shared() || !stores.inbox.outlives_node() {
+        if !stores.inbox.outlives_node() {
             return None;
         }
         let handlers = handlers.values().flatten().map(|server| &server.endpoint.info);
