@@ -20,6 +20,8 @@ use crate::base::task::spawn_owned;
 
 /// From this level on, new keys are rejected. The rest is for the outcomes of running handlers.
 const FULL_PERCENT: u64 = 95;
+/// From this level on, groups wait even if no sweep is making room, because they can be faster than a sweep.
+const GROUPS_PERCENT: u64 = 88;
 /// A credit is the room that is left, divided by this.
 const CREDIT_SHARES: u64 = 64;
 /// The credit if the server does not say how full the bucket is. Its own limit still applies.
@@ -49,7 +51,7 @@ struct RoomReading {
 pub(super) enum Admits {
     #[default]
     All,
-    /// Groups wait until the room that a sweep is making is free.
+    /// Groups wait for room.
     Commands,
     Nothing,
 }
@@ -119,7 +121,9 @@ impl Stores {
         gauge.report([level, window], "raise `stores.claims_bytes_max`, or shorten `retention`");
         if usage.bytes >= limit {
             (Admits::Nothing, 0)
-        } else if is_nearly_full && sweep.is_some_and(|sweep| sweep.is_making_room(usage.now)) {
+        } else if percent >= GROUPS_PERCENT
+            || is_nearly_full && sweep.is_some_and(|sweep| sweep.is_making_room(usage.now))
+        {
             (Admits::Commands, 0)
         } else {
             (Admits::All, (limit - usage.bytes).div_ceil(CREDIT_SHARES))
