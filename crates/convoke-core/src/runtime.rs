@@ -2,6 +2,7 @@
 pub(crate) mod about_message;
 pub(crate) mod circuit;
 pub(crate) mod claim;
+pub(crate) mod claim_queues;
 pub(crate) mod consumer;
 pub(crate) mod context;
 pub(crate) mod dispatch;

@@ -27,7 +27,8 @@ use crate::{
     in_process::{InProcessStores, prepare_waiting_work},
     message::{MessageKind, start_error::Error},
     runtime::{
-        claim::{ClaimQueues, Leases},
+        claim::Leases,
+        claim_queues::ClaimQueues,
         consumer::{ConsumerHandlers, ConsumerService, ForwardedAnswer},
         dispatch::{EndpointServer, HandlerEndpoint, HandlerInfo},
         fresh::{FreshViews, ViewGaps},

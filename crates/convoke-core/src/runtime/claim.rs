@@ -6,7 +6,6 @@
 mod conflicts;
 mod lease;
 mod owned;
-mod queues;
 mod turn;
 
 use std::sync::{
@@ -29,7 +28,6 @@ use crate::{
 pub(crate) use conflicts::Conflicts;
 pub(crate) use lease::{Lease, Leases};
 pub(crate) use owned::OwnedClaim;
-pub(crate) use queues::ClaimQueues;
 pub(crate) use turn::{Grant, NoTurn, Turn, Waiter};
 
 /// The number of attempts in a row that may lose their lease. A lease that is lost while the message only waits does not

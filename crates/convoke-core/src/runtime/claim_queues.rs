@@ -1,6 +1,7 @@
 //! A node's duplicates of one request wait in a queue, whose head asks the store for all of them.
 use std::{
     collections::HashMap,
+    error::Error as _,
     hash::BuildHasher,
     sync::{
         Arc,
@@ -9,10 +10,10 @@ use std::{
 };
 
 use rustc_hash::FxBuildHasher;
-use tokio::sync::Mutex as HeadLock;
+use tokio::{sync::Mutex as HeadLock, time::Instant};
 
 use crate::{
-    backend::store::{ClaimKey, StoredOutcome},
+    backend::store::{ClaimKey, Claimed, StoreError, StoreErrorKind, StoredOutcome},
     base::sync::Mutex,
 };
 
@@ -28,10 +29,17 @@ pub(crate) struct ClaimQueues {
 
 #[derive(Clone, Default)]
 pub(super) struct ClaimQueue {
-    /// Locked by the request that asks the store. It leaves the outcome there for the others.
-    pub(super) head: Arc<HeadLock<Option<StoredOutcome>>>,
+    /// Locked by the request that asks the store. It leaves the answer there for the others.
+    pub(super) head: Arc<HeadLock<Option<HeadAnswer>>>,
     /// True once the store has said that an attempt is running.
     pub(super) is_busy: Arc<AtomicBool>,
+}
+
+/// What the store told the head of a queue.
+pub(super) enum HeadAnswer {
+    Done(StoredOutcome),
+    /// The store was unavailable at this time. Callers that were waiting then would otherwise find that out one after another.
+    Unavailable(Instant, String),
 }
 
 /// Sends duplicates to their queue until it is dropped.
@@ -55,6 +63,22 @@ impl ClaimQueues {
         // Empty queues are removed, so the map is no larger than the number of waiters, and keeps no outcome for later.
         queues.retain(|_, queue| Arc::strong_count(&queue.head) > 1);
         queues.entry((key.clone(), fingerprint)).or_default().clone()
+    }
+}
+
+impl HeadAnswer {
+    /// A failure after the head's own deadline says nothing about the store.
+    pub(super) fn of(claimed: &Result<Claimed, StoreError>, reply_by: Option<Instant>) -> Option<Self> {
+        let now = Instant::now();
+        match claimed {
+            Ok(Claimed::Done(outcome)) => Some(Self::Done(outcome.clone())),
+            Err(error)
+                if error.kind() == StoreErrorKind::Unavailable && reply_by.is_none_or(|by| now < by) =>
+            {
+                Some(Self::Unavailable(now, error.source()?.to_string()))
+            }
+            _ => None,
+        }
     }
 }
 

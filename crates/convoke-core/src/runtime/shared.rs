@@ -20,7 +20,9 @@ use crate::{
         test_clock::Timer,
     },
     config::Config,
-    runtime::{claim::ClaimQueues, outbox::OutboxRelay, pairing::PairingGuard, problems::NodeProblems},
+    runtime::{
+        claim_queues::ClaimQueues, outbox::OutboxRelay, pairing::PairingGuard, problems::NodeProblems,
+    },
 };
 
 /// The pause between calls to a store or broker that is unavailable.

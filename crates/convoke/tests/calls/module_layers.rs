@@ -18,7 +18,7 @@ const CORE: Layers = &[
 ];
 
 const RUNTIME: Layers = &[
-    &["about_message", "metrics", "outgoing", "problems", "singleton_state", "staging"],
+    &["about_message", "claim_queues", "metrics", "outgoing", "problems", "singleton_state", "staging"],
     &["pairing"],
     &["shared", "outbox"],
     &["leading", "tenant"],

@@ -81,6 +81,21 @@ async fn one_of_many_duplicates_asks_the_store_for_all() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn duplicates_learn_together_that_the_store_is_unavailable() {
+    let (node, strain) = start().await;
+    strain.delay_ms.store(2000, SeqCst);
+    strain.is_away.store(true, SeqCst);
+    let mediator = node.mediator();
+    let send = async |_| mediator.send(Toil(1)).idempotency_key("same").timeout(ms(5000)).await;
+    let (since, replies) = (tokio::time::Instant::now(), join_all((0..20).map(send)).await);
+    for reply in &replies {
+        assert!(reply.as_ref().is_err_and(|error| error.executed() == Executed::No), "{reply:?}");
+    }
+    let with_cause = replies.iter().filter(|reply| format!("{reply:?}").contains("too slow")).count();
+    assert_eq!(with_cause, 20, "after {:?}: {replies:?}", since.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn duplicates_that_wait_in_vain_are_told_that_the_key_is_in_progress() {
     let (node, _strain) = start().await;
     let mediator = node.mediator();

@@ -8,13 +8,13 @@ use tokio::{
 use tracing::{debug, warn};
 use uuid::Uuid;
 
-use super::queues::ClaimQueue;
 use crate::{
     BoxFuture,
     backend::{
         store::{Claim, ClaimHolder, ClaimKey, Claimed, StoreError, StoredOutcome},
         transport::TransportHealth,
     },
+    runtime::claim_queues::{ClaimQueue, HeadAnswer},
     runtime::shared::{NodeShared, store_backoff},
 };
 
@@ -101,7 +101,7 @@ impl NodeShared {
         &self,
         queue: &ClaimQueue,
         reply_by: Option<Instant>,
-    ) -> Result<OwnedMutexGuard<Option<StoredOutcome>>, NoTurn> {
+    ) -> Result<OwnedMutexGuard<Option<HeadAnswer>>, NoTurn> {
         let head = queue.head.clone().lock_owned();
         match reply_by {
             Some(by) => timeout_at(by, head).await.map_err(|_| {
@@ -133,10 +133,15 @@ impl NodeShared {
             if mark.is_none() || busy_for.is_some() {
                 let queue = &*queue.get_or_insert_with(|| self.claim_queues.queue(key, claim.fingerprint));
                 queue.is_busy.fetch_or(busy_for.is_some(), Ordering::Relaxed);
-                if head.is_none()
-                    && let Some(outcome) = &**head.insert(Box::pin(self.head_of(queue, reply_by)).await?)
-                {
-                    return Ok(Turn::Done(outcome.clone()));
+                if head.is_none() {
+                    let joined = Instant::now();
+                    match &**head.insert(Box::pin(self.head_of(queue, reply_by)).await?) {
+                        Some(HeadAnswer::Done(outcome)) => return Ok(Turn::Done(outcome.clone())),
+                        Some(HeadAnswer::Unavailable(at, cause)) if *at > joined && reply_by.is_some() => {
+                            return Err(NoTurn::StoreFailed(StoreError::unavailable(cause.clone())));
+                        }
+                        _ => {}
+                    }
                 }
             }
             if let Some(remaining) = busy_for.take() {
@@ -155,6 +160,9 @@ impl NodeShared {
                 Waiter::Stream if self.is_stopping() => return Err(NoTurn::Interrupted),
                 Waiter::Stream => self.claim_if_paired(key, claim, waiter).await,
             };
+            if let Some(head) = &mut head {
+                **head = HeadAnswer::of(&claimed, reply_by);
+            }
             if let Some(newer) = claimed.as_ref().err().and_then(StoreError::newer_format) {
                 self.newer_records.report(newer);
             }
@@ -163,12 +171,7 @@ impl NodeShared {
                     let holder = ClaimHolder { owner: claim.owner, fence };
                     return Ok(Turn::Granted(Grant { holder, since, message_id, attempt }));
                 }
-                Ok(Claimed::Done(outcome)) => {
-                    if let Some(head) = &mut head {
-                        **head = Some(outcome.clone());
-                    }
-                    return Ok(Turn::Done(outcome));
-                }
+                Ok(Claimed::Done(outcome)) => return Ok(Turn::Done(outcome)),
                 Ok(Claimed::Mismatch) => return Ok(Turn::Mismatch),
                 Ok(Claimed::Busy { remaining }) => busy_for = Some(remaining),
                 Err(error) if reply_by.is_some() => return Err(NoTurn::StoreFailed(error)),
