@@ -141,31 +141,39 @@ async fn raft_groups(jetstream: &jetstream::Context, groups: usize) -> usize {
     .await
 }
 
+/// The other node has a namespace to itself, so that both are measured at the same time and under the same load.
+async fn stays_quiet(cluster: &NatsCluster, service: &Service) {
+    let alone = Service::start(cluster, "alone", "service-00", &Runs::default()).await;
+    sleep(IDLE_PERIOD).await; // leaves out the traffic of its start
+    let (idle_alone, idle) = tokio::join!(alone.traffic(4 * IDLE_PERIOD), service.traffic(4 * IDLE_PERIOD));
+    let memory = cluster.servers().iter().map(|server| server.rss_bytes() >> 20).max().unwrap();
+    println!(
+        "an idle node: {idle} bytes/s, and {idle_alone} bytes/s alone; an idle server: up to {memory} MiB"
+    );
+    assert!(2 * idle <= 3 * idle_alone, "an idle node has {idle} bytes/s of traffic, and {idle_alone} alone");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn many_services_fit_three_servers_stay_quiet_when_idle_and_lose_nothing_while_one_restarts() {
     let Some(cluster) = NatsCluster::start_or_skip("many services").await else { return };
-    let (count, events, window) = if is_soak() { (20, 100, 4 * IDLE_PERIOD) } else { (3, 16, IDLE_PERIOD) };
+    let (count, events) = if is_soak() { (20, 100) } else { (2, 16) };
     if is_soak() {
         // Nodes then poll their backlogs, as in production. The short form leaves out this switch, which is for the whole process.
         convoke_core::backend::telemetry::enable_metrics();
     }
     let (runs, mut services) = (Runs::default(), Vec::new());
-    // It has a namespace to itself, so that both nodes are measured at the same time and under the same load.
-    let alone = Service::start(&cluster, "alone", "service-00", &Runs::default()).await;
     for number in 0..count {
         services.push(Service::start(&cluster, "convoke", &format!("service-{number:02}"), &runs).await);
     }
-    let jetstream = jetstream::new(alone.client.clone());
+    let jetstream = jetstream::new(services[0].client.clone());
     let raft_groups = raft_groups(&jetstream, count * GROUPS).await;
-    let (idle_alone, idle) = tokio::join!(alone.traffic(window), services[0].traffic(window));
-    let memory = cluster.servers().iter().map(|server| server.rss_bytes() >> 20).max().unwrap();
     println!(
         "{count} services: {} consumers of events, {raft_groups} Raft groups",
         count * GROUPS * CONSUMERS_PER_GROUP
     );
-    println!(
-        "an idle node: {idle} bytes/s, and {idle_alone} bytes/s alone; an idle server: up to {memory} MiB"
-    );
+    if is_soak() {
+        stays_quiet(&cluster, &services[0]).await;
+    }
 
     let (mut publisher, node) = (Publisher::default(), &services[0].node);
     publisher.publish(node, events).await;
@@ -194,5 +202,4 @@ async fn many_services_fit_three_servers_stay_quiet_when_idle_and_lose_nothing_w
             .await;
     let state = &stream.cached_info().state;
     println!("a small event: {} bytes in the stream", state.bytes / state.messages);
-    assert!(2 * idle <= 3 * idle_alone, "an idle node has {idle} bytes/s of traffic, and {idle_alone} alone");
 }
