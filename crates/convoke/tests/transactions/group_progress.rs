@@ -31,7 +31,7 @@ const RESTORED: &str = "group books: the store was restored";
 
 /// It has no key, so the members share one consumer for it.
 #[derive(Debug, Clone, Serialize, Deserialize, Event)]
-#[event(name = "ledger.counted.v1")]
+#[event(name = "ledger.progress-counted.v1")]
 struct Counted {
     number: i64,
 }
