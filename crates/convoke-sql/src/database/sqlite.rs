@@ -1,7 +1,7 @@
 //! The dialect, connections and checks of SQLite.
 use convoke_core::health::Finding;
 use sqlx::{
-    SqlSafeStr as _, Sqlite, query_scalar,
+    SqlSafeStr as _, Sqlite, SqliteConnection, query_scalar,
     sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions},
 };
 
@@ -55,13 +55,7 @@ impl SqlDatabase for Sqlite {
         let interrupt = interrupt.clone();
         SqlitePoolOptions::new().after_connect(move |connection, _| {
             let interrupt = interrupt.clone();
-            Box::pin(async move {
-                let mut handle = connection.lock_handle().await?;
-                handle.set_progress_handler(INTERRUPT_STEPS, interrupt.may_continue());
-                // An interrupted write ends the transaction, so a statement that is queued behind it would commit by itself.
-                handle.set_commit_hook(interrupt.may_continue());
-                Ok(())
-            })
+            Box::pin(async move { watch(connection, &interrupt).await })
         })
     }
 
@@ -70,7 +64,7 @@ impl SqlDatabase for Sqlite {
     ) -> Option<BoxFuture<'_, Result<Interrupt, sqlx::Error>>> {
         Some(Box::pin(async {
             let interrupt = Interrupt::default();
-            connection.lock_handle().await?.set_progress_handler(INTERRUPT_STEPS, interrupt.may_continue());
+            watch(connection, &interrupt).await?;
             Ok(interrupt)
         }))
     }
@@ -124,4 +118,12 @@ fn judge_log(file: &str) -> Option<Finding> {
         Finding::warning(Sqlite::LABEL, format!("the write-ahead log has grown to {} MiB", bytes >> 20))
             .remedy("end any long read transaction, such as that of a backup. The next writes then shrink the log")
     })
+}
+
+async fn watch(connection: &mut SqliteConnection, interrupt: &Interrupt) -> Result<(), sqlx::Error> {
+    let mut handle = connection.lock_handle().await?;
+    handle.set_progress_handler(INTERRUPT_STEPS, interrupt.may_continue());
+    // A short statement never calls that handler. One that waited for a lock, or behind an interrupted write, must not commit.
+    handle.set_commit_hook(interrupt.may_continue());
+    Ok(())
 }

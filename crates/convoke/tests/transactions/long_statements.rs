@@ -5,7 +5,7 @@ use convoke::{
     App, Command, Node, Outcome, State, handler,
     sql::{
         AnyTx, Database, Tx,
-        sqlx::{AssertSqlSafe, PgPool, Sqlite, query, query_scalar},
+        sqlx::{AssertSqlSafe, Connection as _, PgPool, Sqlite, SqliteConnection, query, query_scalar},
     },
 };
 use convoke_testing::{
@@ -75,6 +75,22 @@ async fn on_sqlite() -> (Node, Database, TempDir) {
 async fn write_order(node: &Node) {
     let write = async || node.mediator().send(InTx("INSERT INTO orders VALUES (2)".into())).await;
     eventually("another handler writes", write).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cancelled_write_that_waited_for_a_lock_does_not_commit_later() {
+    let folder = tempfile::tempdir().unwrap();
+    let url = format!("sqlite://{}/a.db", folder.path().display());
+    // With one connection, the last query waits until the cancelled write has ended.
+    let database = Database::connect_with(&url, 1, Default::default()).await.unwrap();
+    database.execute("CREATE TABLE orders (number BIGINT)").await.unwrap();
+    let mut other = SqliteConnection::connect(&url).await.unwrap();
+    query("BEGIN IMMEDIATE").execute(&mut other).await.unwrap();
+    let write = database.execute("INSERT INTO orders VALUES (1)");
+    assert!(tokio::time::timeout(Duration::from_secs(1), write).await.is_err());
+    query("ROLLBACK").execute(&mut other).await.unwrap();
+    let rows: Vec<(i64,)> = database.fetch_all(query("SELECT number FROM orders")).await.unwrap();
+    assert_eq!(rows, []);
 }
 
 #[tokio::test(flavor = "multi_thread")]
