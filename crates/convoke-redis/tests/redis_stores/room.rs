@@ -44,7 +44,7 @@ async fn a_nearly_full_redis_warns_and_keeps_only_the_claims_of_groups_for_less_
         assert!(stores.complete(&key, holder, done(), Duration::from_secs(86_400)).await.expect("it fits"));
     }
     for (name, is_short) in [("command", false), ("event", true)] {
-        let script = format!("EVAL return(redis.call('TTL',redis.call('KEYS','*{name}')[1])) 0");
+        let script = format!(r#"EVAL "return redis.call('TTL', redis.call('KEYS', '*{name}')[1])" 0"#);
         let seconds: String = run(&server, &script).await.chars().filter(char::is_ascii_digit).collect();
         assert_eq!(seconds.parse::<u64>().expect("a number") <= 600, is_short, "{name}: {seconds}");
     }
