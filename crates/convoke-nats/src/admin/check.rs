@@ -94,7 +94,7 @@ async fn examine(config: &Config, stores: &StoresConfig) -> Result<Vec<Finding>,
             Some(Ok(stream)) => {
                 there.push(name.to_owned());
                 replicated += raft_groups::count(&stream);
-                of_streams.extend(stream::examine(&declaration, &stream));
+                of_streams.extend(stream::examine(&declaration, &stream, config));
                 of_streams.extend(of_consumers(&account, &stream, config));
             }
             Some(Err(error)) if error.err_code() == api::STREAM_NOT_FOUND => {

@@ -27,8 +27,10 @@ pub(super) const HEARTBEAT: Duration = Duration::from_secs(2);
 const BATCH_MAX: usize = 256;
 /// The least that is borrowed for messages that are too large for a consumer's share.
 const LOAN_BYTES_MIN: usize = 2 * 1024 * 1024;
-/// The time for which the server keeps such a request. It waits only if another node took the messages.
-const LOAN_EXPIRES: Duration = Duration::from_millis(500);
+/// The time for which the server keeps such a request. If another node took the messages, the loan lies idle for this long.
+const LOAN_EXPIRES: Duration = Duration::from_millis(20);
+/// The time in which the server has sent those messages. A request that is seen to end returns its loan earlier.
+const LOAN_SENT_WITHIN: Duration = Duration::from_millis(500);
 /// The longest time that its messages may then take to arrive before the loan is returned anyway.
 const LOAN_TRANSFER_MAX: Duration = Duration::from_secs(30);
 
@@ -102,7 +104,7 @@ impl Puller {
         self.loan = Some(spawn_owned(async move {
             let _loan = budget.borrow(bytes).await;
             drop(post_asking(requests.link().client(), &next, &inbox, body.into())); // else the server stays silent
-            sleep(LOAN_EXPIRES).await;
+            sleep(LOAN_SENT_WITHIN).await;
             drop(requests.barrier(Instant::now() + LOAN_TRANSFER_MAX).await); // it returns behind the messages
         }));
     }

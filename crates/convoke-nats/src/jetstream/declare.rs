@@ -72,6 +72,8 @@ pub(crate) struct StreamState {
     pub(crate) bytes: u64,
     #[serde(default)]
     pub(crate) consumer_count: u64,
+    #[serde(default)]
+    pub(crate) num_subjects: u64,
 }
 
 impl StreamInfo {

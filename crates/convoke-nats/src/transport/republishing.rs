@@ -18,7 +18,10 @@ use crate::{
     connection::fire::post_asking,
     consumer::ConsumerInfo,
     jetstream::consumer_limits::batch_max,
-    jetstream::{api::ApiError, event_index::EventIndex},
+    jetstream::{
+        api::{self, ApiError},
+        event_index::EventIndex,
+    },
     wire,
 };
 
@@ -30,6 +33,8 @@ const BATCH_MAX: u64 = 1024;
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// The server removes the consumer of a scan that was cut off after this time.
 const ABANDONED_AFTER: Duration = Duration::from_secs(30);
+const NO_CONSUMER: &str = "failed to find out whether events were published, because the stream has reached its limit of \
+                           consumers; they may be handled twice";
 
 impl Transport {
     /// Reads the headers of the events that were stored on the same subjects within `age`.
@@ -66,10 +71,13 @@ impl Transport {
             "inactive_threshold": ABANDONED_AFTER.as_secs() * 1_000_000_000,
         });
         let body = json!({"stream_name": stream, "config": config, "action": "create"});
-        let info: ConsumerInfo = requests
-            .api(&format!("CONSUMER.CREATE.{stream}.{name}"), &body)
-            .await
-            .map_err(ApiError::into_unavailable)?;
+        let created = requests.api(&format!("CONSUMER.CREATE.{stream}.{name}"), &body).await;
+        // The limit may last, and the outbox would wait for as long.
+        if created.as_ref().is_err_and(|error| error.err_code() == api::CONSUMERS_MAX) {
+            tracing::warn!(stream, "{NO_CONSUMER}");
+            return Ok(Vec::new());
+        }
+        let info: ConsumerInfo = created.map_err(ApiError::into_unavailable)?;
         let wanted = events.iter().map(|event| event.envelope.id()).collect();
         let found = self.scan(&format!("{stream}.{name}"), &info, wanted).await;
         drop(requests.api::<Value>(&format!("CONSUMER.DELETE.{stream}.{name}"), &Value::Null).await); // else it expires

@@ -17,7 +17,8 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Recorder, command, config, connect, consume, identity, node, publish, soon, stored, try_consume, up,
+    Recorder, command, config, connect, consume, event, identity, node, publish, soon, stored, try_consume,
+    up,
 };
 
 const PLACE: &str = "orders.place.v1";
@@ -239,6 +240,34 @@ async fn a_running_node_survives_a_server_restart_at_the_limit_of_consumers() {
     publish(&running, PLACED, 0..3).await;
     api(&server, "CONSUMER.DELETE.CONVOKE_EVENTS.other9", Value::Null).await;
     seen.has_seen(3).await;
+}
+
+#[tokio::test]
+async fn the_lookup_of_published_events_does_not_fail_at_the_limit_of_consumers() {
+    let Some(server) = server_with(&account("max_consumers: 10")).await else { return };
+    let node = node(&server.url(), "n1").await;
+    up(&node).await;
+    let (events, age) = ([event(PLACED, "staged")], Duration::from_hours(1));
+    node.publish(events[0].clone(), soon(30)).await.expect("it is stored");
+    fill_consumers(&server, 10).await;
+    assert!(node.find_published(&events, age, soon(30)).await.expect("it gives up").is_empty());
+    api(&server, "CONSUMER.DELETE.CONVOKE_EVENTS.other9", Value::Null).await;
+    assert_eq!(node.find_published(&events, age, soon(30)).await.expect("there is room").len(), 1);
+}
+
+#[tokio::test]
+async fn doctor_warns_before_the_limit_of_delayed_jobs_and_names_the_setting() {
+    let Some(server) = server_with("").await else { return };
+    let (node, mut small) = (node(&server.url(), "n1").await, config(&server.url()));
+    up(&node).await;
+    small.jobs.scheduled_max = 5;
+    for count in 1..=4 {
+        let due = SystemTime::now() + Duration::from_hours(1);
+        node.enqueue(command(PLACE, "later"), Some(due), soon(30)).await.expect("it is stored");
+        let warnings = findings(&small, Severity::Warning).await;
+        let is_named = warnings.iter().any(|warning| warning.contains("`nats.jobs.scheduled_max`"));
+        assert_eq!(is_named, count == 4, "{warnings:?}");
+    }
 }
 
 #[tokio::test]

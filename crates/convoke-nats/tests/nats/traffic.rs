@@ -93,12 +93,20 @@ async fn doctor_says_how_many_subscriptions_a_node_needs() {
         let _node = app.start().await.expect("it starts");
         let finding = eventually_within(WAIT / 4, "the node has reported", || async {
             let findings = check(&config(&server.url()), &StoresConfig::default()).await.ok()?;
-            findings.into_iter().find(|finding| finding.about == "subscriptions")
+            findings.into_iter().find(|finding| finding.found.contains("a node of orders needs"))
         })
         .await;
         assert!(finding.found.contains("a node of orders needs up to 20"), "{finding}");
         assert_eq!(finding.severity, severity, "{finding}");
     }
+}
+
+#[tokio::test]
+async fn doctor_warns_of_too_few_subscriptions_when_no_node_responds() {
+    let Some(server) = server_with("max_subscriptions: 10").await else { return };
+    let findings = check(&config(&server.url()), &StoresConfig::default()).await.expect("the findings");
+    let finding = findings.iter().find(|finding| finding.about == "subscriptions");
+    assert_eq!(finding.map(|finding| finding.severity), Some(Severity::Warning), "{findings:?}");
 }
 
 #[tokio::test]
@@ -195,6 +203,22 @@ async fn the_consumers_of_a_connection_share_one_budget_and_each_gets_its_large_
         .await;
         assert_eq!(recorder.counts().into_values().collect::<Vec<_>>(), [1; 16]);
     }
+}
+
+#[tokio::test]
+async fn a_request_with_a_loan_does_not_wait_long_for_an_event_that_another_node_took() {
+    let Some(server) = server("traffic").await else { return };
+    let mut pulls = overhear(&server, PULLS).await;
+    let (node, recorder) = (start(config(&server.url())).await, Recorder::new());
+    consume(&node, Subscription::Node, &[PLACED], recorder.clone()).await;
+    publish_bytes(&node, 7, 900_000).await;
+    let mut pull = next(&mut pulls).await;
+    while requested_bytes(&pull) < MIB {
+        pull = next(&mut pulls).await;
+    }
+    let request: Value = serde_json::from_slice(&pull.payload).expect("JSON");
+    assert!(request["expires"].as_u64().is_some_and(|nanos| nanos <= 20_000_000), "{request}");
+    recorder.has_seen(1).await;
 }
 
 #[tokio::test]

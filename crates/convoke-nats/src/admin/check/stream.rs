@@ -3,6 +3,7 @@
 use convoke_core::health::{Finding, Severity};
 use serde_json::Value;
 
+use crate::base::config::Config;
 use crate::jetstream::{
     declare::{StreamInfo, StreamReplica},
     diff::{Differences, Verdict},
@@ -11,9 +12,11 @@ use crate::jetstream::{
 
 /// Behind by more, a copy is told of.
 const LAG_MAX: u64 = 1000;
+const ITS_LIMIT: &str = "its limit in the configuration";
+const WAITING_MAX: &str = "`nats.jobs.waiting_max`";
 
 /// Compares it with its declaration, a finding for each field that differs, and looks at its copies and its size.
-pub(super) fn examine(declared: &Value, stream: &StreamInfo) -> Vec<Finding> {
+pub(super) fn examine(declared: &Value, stream: &StreamInfo, config: &Config) -> Vec<Finding> {
     let name = declared["name"].as_str().unwrap_or_default();
     if let Err(error) = format::check("stream", &stream.config) {
         return vec![super::other_format(&error)];
@@ -43,6 +46,9 @@ pub(super) fn examine(declared: &Value, stream: &StreamInfo) -> Vec<Finding> {
         })
         .collect();
     findings.extend(of_stream(declared, stream));
+    if declared["allow_msg_schedules"] == true {
+        findings.extend(fill_of_schedule(name, stream, config));
+    }
     if findings.is_empty() {
         let (messages, bytes) = (stream.state.messages, stream.state.bytes);
         let copies = stream.config["num_replicas"].as_u64().unwrap_or(1);
@@ -96,27 +102,38 @@ fn copies(name: &str, stream: &StreamInfo) -> Option<Finding> {
     })
 }
 
-/// The finding about a limit that is near: nine tenths of it, or eight when nothing more is stored at its end.
+/// The finding about a limit of the stream that is near.
 fn fill(name: &str, declared: &Value, stream: &StreamInfo) -> Option<Finding> {
-    let used = [("max_bytes", stream.state.bytes, "bytes"), ("max_msgs", stream.state.messages, "messages")];
-    used.into_iter().find_map(|(limit, used, unit)| {
+    let is_jobs = declared["max_msgs"].as_u64().is_some(); // no other stream declares this limit
+    let limits = [
+        (stream.state.bytes, "max_bytes", "bytes", ITS_LIMIT),
+        (stream.state.messages, "max_msgs", "messages", if is_jobs { WAITING_MAX } else { ITS_LIMIT }),
+    ];
+    limits.into_iter().find_map(|(used, limit, unit, setting)| {
         let most = stream.config[limit].as_u64().filter(|most| *most > 0)?;
-        let refuses = declared["discard"] == "new";
-        let tenths = if refuses { 8 } else { 9 };
-        if used / tenths < most / 10 {
-            return None;
-        }
-        let then = if refuses {
-            "at the limit, new messages are rejected"
-        } else {
-            "at the limit, the oldest messages are dropped early"
-        };
-        let found = format!("{used} of {most} {unit} are used");
-        Some(
-            Finding::new(Severity::Warning, about(name), found)
-                .expected(format!("below {tenths}0 %"))
-                .remedy(format!("raise its limit in the configuration; {then}")),
-        )
+        near(name, (used, most, unit, setting), declared["discard"] == "new")
+    })
+}
+
+/// The same for the stream of delayed jobs, whose limits the nodes enforce. Each delayed job has its own subject.
+fn fill_of_schedule(name: &str, stream: &StreamInfo, config: &Config) -> Option<Finding> {
+    let (state, jobs) = (&stream.state, &config.jobs);
+    let limits = [
+        (state.num_subjects, jobs.scheduled_max, "messages", "`nats.jobs.scheduled_max`"),
+        (state.messages.saturating_sub(state.num_subjects), jobs.waiting_max, "due messages", WAITING_MAX),
+        (state.bytes, config.jobs_size(), "bytes", "`nats.jobs.stream_bytes_max`"),
+    ];
+    limits.into_iter().find_map(|limit| near(name, limit, true))
+}
+
+/// Warns at nine tenths of a limit, or at eight if nothing more is stored at its end.
+fn near(name: &str, (used, most, unit, setting): (u64, u64, &str, &str), rejects: bool) -> Option<Finding> {
+    let (tenths, then) =
+        if rejects { (8, "new messages are rejected") } else { (9, "the oldest messages are dropped early") };
+    (used.saturating_mul(10) >= most.saturating_mul(tenths)).then(|| {
+        Finding::warning(about(name), format!("{used} of {most} {unit} are used"))
+            .expected(format!("below {tenths}0 %"))
+            .remedy(format!("raise {setting}; at the limit, {then}"))
     })
 }
 
@@ -135,7 +152,7 @@ mod tests {
     #[track_caller]
     fn check(stream: &StreamInfo, expected: &[(Severity, &str)]) {
         let declared = json!({"name": "S", "max_bytes": 1000, "max_age": 7, "discard": "new"});
-        let findings = examine(&declared, stream);
+        let findings = examine(&declared, stream, &Config::new("nats://127.0.0.1:1"));
         assert_eq!(findings.len(), expected.len(), "{findings:?}");
         for (finding, (severity, text)) in findings.iter().zip(expected) {
             assert_eq!(finding.severity, *severity, "{finding}");

@@ -35,10 +35,11 @@ pub(super) async fn examine(
     let until = Instant::now() + GATHER_FOR;
     let answers = gather_answers(link, names.question(None), NodeQuestion::Report, until).await?;
     let needs = answers.iter().filter_map(|answer| match answer {
-        NodeAnswer::Report(report) => Some((needed(report), &report.service)),
+        NodeAnswer::Report(report) => Some((needed(report), Some(&report.service))),
         NodeAnswer::Runs(_) => None,
     });
-    let Some((needed, service)) = needs.max() else { return Ok(None) };
+    // A node that lacks subscriptions may be unable to respond.
+    let (needed, service) = needs.max().unwrap_or((PER_NODE, None));
     let (deadline, mut tried) = (Instant::now() + TRIAL_WAIT, Vec::new());
     // The inbox is the first.
     for _ in 1..needed.min(TRIED_MAX) {
@@ -48,12 +49,15 @@ pub(super) async fn examine(
     for _ in 0..2 {
         inbox.barrier(deadline).await.map_err(Error::unavailable)?;
     }
-    let needs = format!("a node of {service} needs up to {needed}");
-    Ok(Some(if link.lacks_subscriptions() {
-        Finding::warning("subscriptions", format!("{needs}, and NATS allows fewer")).remedy(SUBSCRIPTIONS_FIX)
-    } else {
-        Finding::fine("subscriptions", needs)
-    }))
+    let needs = service.map(|service| format!("a node of {service} needs up to {needed}"));
+    if !link.lacks_subscriptions() {
+        return Ok(needs.map(|needs| Finding::fine("subscriptions", needs)));
+    }
+    let needs = needs.unwrap_or_else(|| format!("a node needs about {needed} before any handler"));
+    Ok(Some(
+        Finding::warning("subscriptions", format!("{needs}, and NATS allows fewer"))
+            .remedy(SUBSCRIPTIONS_FIX),
+    ))
 }
 
 fn needed(node: &NodeReport) -> usize {
