@@ -12,6 +12,7 @@ use crate::{
     database::{self, DatabaseFlag},
     print::{safe, wrapped},
     settings::{self, Settings},
+    standalone,
 };
 
 #[doc(hidden)]
@@ -44,6 +45,8 @@ pub struct DoctorReport {
 
 /// Checks NATS, and also Redis and the database if they are configured. An unreachable server is a finding.
 ///
+/// NATS is left out if it is not configured and all services of the database run without it.
+///
 /// # Errors
 /// Returns an error if the settings or flags are invalid.
 pub async fn examine(settings: &Settings, database: &DatabaseFlag) -> Result<DoctorReport, CommandFailure> {
@@ -53,7 +56,8 @@ pub async fn examine(settings: &Settings, database: &DatabaseFlag) -> Result<Doc
             None => Ok(Vec::new()),
         }
     };
-    let url = database.database.as_ref().or(settings.database.url.as_ref());
+    let standalone = standalone::database_without_nats(settings, database).await;
+    let url = standalone.as_ref().or(database.database.as_ref()).or(settings.database.url.as_ref());
     let sql = async {
         match url {
             Some(url) => found("database", database::check(url, settings.profile).await),
@@ -61,7 +65,10 @@ pub async fn examine(settings: &Settings, database: &DatabaseFlag) -> Result<Doc
         }
     };
     let nats = settings::nats(settings);
-    let (checked, redis, sql) = tokio::join!(convoke_nats::check(&nats, &settings.stores), redis, sql);
+    let broker = async {
+        if standalone.is_some() { Ok(Vec::new()) } else { convoke_nats::check(&nats, &settings.stores).await }
+    };
+    let (checked, redis, sql) = tokio::join!(broker, redis, sql);
     let mut findings = found("nats", checked.map_err(CommandFailure::from))?;
     findings.iter_mut().for_each(warn_of_power_failure);
     Finding::accept(&mut findings, &nats.accept);

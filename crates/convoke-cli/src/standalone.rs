@@ -35,6 +35,16 @@ pub(crate) async fn require_nats(settings: &Settings) -> Result<(), CommandFailu
     )))
 }
 
+/// Returns the database's URL if no NATS is configured, and the database has services that all run without it.
+pub(crate) async fn database_without_nats(
+    settings: &Settings,
+    flag: &database::DatabaseFlag,
+) -> Option<String> {
+    let url = flag.or_configured(settings).filter(|_| settings.nats.is_none())?;
+    let paired = database::pairings(&url, &settings.namespace).await.ok()?;
+    (!paired.is_empty() && paired.iter().all(|(_, has_broker)| !has_broker)).then_some(url)
+}
+
 /// Returns the database, and its services that last started without NATS. There are none if NATS is configured, which also
 /// comes first for a node, or if `wanted` is paired with NATS.
 async fn services(

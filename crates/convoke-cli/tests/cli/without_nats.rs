@@ -220,3 +220,15 @@ async fn a_configured_nats_comes_before_the_database_and_has_the_dead_letters_af
     stall.convoke(&["dead", "replay", &numbers[0], "--nats", &url]).ended(0);
     stall.refunds(&[1]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_checks_only_the_database_of_a_service_without_nats() {
+    let stall = Stall::on_sqlite();
+    let _node = stall.start("stall", None).await;
+    for arguments in [&["doctor"][..], &["doctor", "--database", &stall.url]] {
+        let report = stall.json(arguments);
+        let findings = report["findings"].as_array().expect("a list");
+        assert!(findings.iter().any(|finding| finding["about"] == "sqlite"), "{report}");
+        assert!(findings.iter().all(|finding| finding["about"] != "nats"), "{report}");
+    }
+}
