@@ -101,7 +101,7 @@ fn warn_of_unused(mut variables: OtelVariables) {
 
 /// Returns `None` if traces are not exported.
 fn traces(variables: &mut OtelVariables, resource: &Resource) -> Result<Option<SdkTracerProvider>, Error> {
-    if variables.traces_export().is_none() {
+    if variables.traces_export().is_none() || variables.ignores_grpc_address("TRACES") {
         return Ok(None);
     }
     variables.check_numbers(&[
@@ -119,7 +119,7 @@ fn traces(variables: &mut OtelVariables, resource: &Resource) -> Result<Option<S
 
 /// Returns `None` if metrics are not exported by OTLP.
 fn metrics(variables: &mut OtelVariables) -> Result<Option<MetricExporter>, Error> {
-    if variables.metrics_export().is_none() {
+    if variables.metrics_export().is_none() || variables.ignores_grpc_address("METRICS") {
         return Ok(None);
     }
     variables.check_numbers(&["OTEL_METRIC_EXPORT_INTERVAL"]);
@@ -156,14 +156,13 @@ where
     let url =
         endpoint.value.parse::<Uri>().ok().filter(|url| matches!(url.scheme_str(), Some("http" | "https")));
     let url = url.ok_or_else(|| endpoint.invalid("it is not a URL that starts with http:// or https://"))?;
-    let builder = match endpoint.value.split_once('?') {
-        // The exporter would append the signal's path to the query.
-        Some((base, query)) if !has_own_endpoint => {
-            let (base, signal) = (base.trim_end_matches('/'), signal.to_ascii_lowercase());
-            builder.with_endpoint(format!("{base}/v1/{signal}?{query}"))
-        }
-        _ => builder,
-    };
+    // The exporter would not trim the variable, and would append the signal's path to the query.
+    let builder = builder.with_endpoint(if has_own_endpoint {
+        endpoint.value.clone()
+    } else {
+        let (base, query) = endpoint.value.split_at(endpoint.value.find('?').unwrap_or(endpoint.value.len()));
+        format!("{}/v1/{}{query}", base.trim_end_matches('/'), signal.to_ascii_lowercase())
+    });
     if url.scheme_str() == Some("http") {
         return Ok(builder);
     }

@@ -109,6 +109,19 @@ impl OtelVariables {
         self.exporter_option(signal, "ENDPOINT")
     }
 
+    /// Returns `true`, and notes a warning, if a signal is meant for a gRPC address of the form `host:port`.
+    #[cfg(feature = "otlp")]
+    pub(crate) fn ignores_grpc_address(&mut self, signal: &str) -> bool {
+        let [protocol, endpoint] = ["PROTOCOL", "ENDPOINT"].map(|name| self.exporter_option(signal, name));
+        let Some((protocol, endpoint)) = protocol.zip(endpoint) else { return false };
+        let is_grpc = protocol.value.eq_ignore_ascii_case("grpc") && !endpoint.value.contains("://");
+        if is_grpc {
+            let expected = "`http/protobuf` and the collector's HTTP URL, or the export stays off";
+            self.ignore(&protocol.name, &protocol.value, expected);
+        }
+        is_grpc
+    }
+
     /// Checks that each of these variables is a number, if it is set. The SDK reads them itself.
     #[cfg(feature = "otlp")]
     pub(crate) fn check_numbers(&mut self, names: &[&str]) {

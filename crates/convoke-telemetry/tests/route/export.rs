@@ -158,3 +158,25 @@ async fn the_path_of_a_signal_goes_before_the_query_of_the_endpoint() {
         assert!(collector.request(line).is_some(), "no {line}: {log}");
     }
 }
+
+#[tokio::test]
+async fn a_grpc_address_turns_the_export_off_with_one_warning() {
+    let collector = Collector::http().await;
+    let address = ("OTEL_EXPORTER_OTLP_ENDPOINT", collector.url.trim_start_matches("http://"));
+    let log = collector.export(&[("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc"), address]).await;
+    let warnings: Vec<_> = log.lines().filter(|line| line.contains("WARN")).collect();
+    assert!(matches!(warnings[..], [line] if line.contains("the export stays off")), "{log}");
+    assert_eq!(collector.request("/v1/"), None);
+}
+
+#[tokio::test]
+async fn spaces_around_an_endpoint_are_ignored() {
+    let collector = Collector::http().await;
+    let [general, own] = ["", "/own"].map(|path| format!(" {}{path} ", collector.url));
+    let variables =
+        [("OTEL_EXPORTER_OTLP_ENDPOINT", &*general), ("OTEL_EXPORTER_OTLP_METRICS_ENDPOINT", &*own)];
+    let log = collector.export(&variables).await;
+    for line in ["POST /v1/traces ", "POST /own "] {
+        assert!(collector.request(line).is_some(), "no {line}: {log}");
+    }
+}
