@@ -36,6 +36,7 @@ use crate::{
     backend::{
         dead_letter::{DeadLetter, DeadLetters},
         parking::ParkingStore,
+        projection::LOCAL_EPOCH,
         report::{Backlogs, NodeAnswer, NodeInspector, NodeQuestion},
         stores::Stores,
         transport::{
@@ -108,9 +109,14 @@ impl InProcess {
         self.table().is_some()
     }
 
-    /// How long a group remembers an event of the table. Its row outlasts `retention` if a handler waits or the service is down.
+    /// How long a message of the table is remembered as handled. Its row outlasts `retention` if the service is down.
     pub(crate) fn group_retention(&self) -> Option<Duration> {
         self.table().map(|_| Duration::from_hours(7 * 24))
+    }
+
+    /// Returns a position between the events that groups have been given and all later ones, if those are rows of the table.
+    pub(crate) async fn table_end(&self, by: Instant) -> Option<Result<(u64, u64), TransportError>> {
+        Some(self.table()?.next_number(by).await.map(|number| (LOCAL_EPOCH, number)))
     }
 
     fn table(&self) -> Option<&Arc<DurableBus>> {

@@ -21,6 +21,7 @@ use tokio::{
     sync::Notify,
     time::{Instant, timeout_at},
 };
+use uuid::Uuid;
 
 use super::{member::PendingWork, unencodable};
 use crate::{
@@ -121,10 +122,20 @@ impl DurableBus {
         self.groups.lock().contains_key(name)
     }
 
+    /// Uses up a row number. The table cannot be asked for its highest, because settled rows are gone.
+    pub(super) async fn next_number(&self, by: Instant) -> Result<u64, TransportError> {
+        // No service has the empty scope, so a row that a kill leaves behind is never read.
+        let (store, rows) = (&self.settings.store, [QueueRow { id: Uuid::now_v7(), ..QueueRow::default() }]);
+        within(by, self.write_deferred()).await?;
+        let &(_, number) =
+            within(by, store.append("", &rows)).await?.first().ok_or(TransportErrorKind::Unavailable)?;
+        within(by, store.remove("", &[number], false)).await.map(|_| number)
+    }
+
     /// Stores one row for each group that handles the event.
     pub(super) async fn publish(&self, event: &Outgoing, by: Instant) -> Result<(), TransportError> {
         let Some(queues) = self.groups.lock().get(event.name).cloned() else { return Ok(()) };
-        let row = self.row_of(event.clone())?;
+        let row = message_row(self.encoded(event.clone())?)?;
         self.append(queues.into_iter().map(|queue| QueueRow { queue, ..row.clone() }).collect(), by)
             .await
             .map(drop)
@@ -137,7 +148,7 @@ impl DurableBus {
         copy_of: Option<u128>,
         by: Instant,
     ) -> Result<Receipt, TransportError> {
-        let row = self.row_of(job)?;
+        let row = message_row(self.encoded(job)?)?;
         match due {
             Some(due) => self.delay(row, due, copy_of, by).await,
             None => self.append(vec![QueueRow { queue: format!("{JOB}{}", row.name), ..row }], by).await,
@@ -145,7 +156,7 @@ impl DurableBus {
     }
 
     /// Rejects a message that its handler could not decode.
-    fn row_of(&self, message: Outgoing) -> Result<QueueRow, TransportError> {
+    pub(super) fn encoded(&self, message: Outgoing) -> Result<Outgoing, TransportError> {
         let (codec, bytes) = message.payload.encoded(Codec::default()).map_err(unencodable)?;
         let (size, most) = (bytes.len(), self.settings.payload_bytes_max);
         if size > most {
@@ -153,7 +164,7 @@ impl DurableBus {
                 format!("`{}` has {size} bytes, and `limits.payload_bytes_max` is {most}", message.name);
             return Err(TransportError::new(TransportErrorKind::TooLarge, text));
         }
-        message_row(Outgoing { payload: Payload::Bytes { codec, bytes }, ..message })
+        Ok(Outgoing { payload: Payload::Bytes { codec, bytes }, ..message })
     }
 
     /// Stores rows that have one ID, and wakes their readers.

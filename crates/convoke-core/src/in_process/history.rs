@@ -51,10 +51,22 @@ impl InProcess {
     ) -> Result<Receipt, TransportError> {
         let (event, mut written) = (self.bus.as_stored(event)?, Vec::new());
         event.envelope.id(); // made now, so that every copy has the same
-        self.append(&event, &mut written, deadline).await?;
-        // After the history, so that it has every event which a group's row may later bring to a broker.
-        if let Some(table) = self.table() {
-            table.publish(&event, deadline).await?;
+        let is_kept = || {
+            self.membership().is_some_and(|own| own.history.get().is_some_and(|kept| kept.wants(event.name)))
+        };
+        if let Some(table) = self.table().filter(|table| table.has_group_for(event.name) || is_kept()) {
+            let encoded = table.encoded(event.clone())?;
+            // The history is first, so that it has every event which a group's row may later bring to a broker.
+            self.append(&encoded, &mut written, deadline).await?;
+            table.publish(&encoded, deadline).await.map_err(|error| {
+                if written.is_empty() || error.kind() != TransportErrorKind::Unavailable {
+                    return error;
+                }
+                let text = format!("projections have the event, but groups do not: {error}");
+                TransportError::new(TransportErrorKind::Disconnected, text)
+            })?;
+        } else {
+            self.append(&event, &mut written, deadline).await?;
         }
         let receipt = self.bus.publish(event.clone())?;
         // A node that started meanwhile has copied the bus without this event.

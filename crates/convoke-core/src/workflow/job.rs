@@ -185,8 +185,16 @@ impl UntypedJob {
 
     /// The position of the newest event, or one before all events if the transport does not report it.
     async fn stream_end(&self) -> Result<(u64, u64), JobError> {
-        match self.node().transport.event_range(Instant::now() + BROKER_TIMEOUT).await {
-            Ok(range) => Ok((range.epoch, range.last)),
+        let (transport, by) = (&self.node().transport, Instant::now() + BROKER_TIMEOUT);
+        let end = if let Some(bus) = transport.in_process()
+            && let Some(end) = bus.table_end(by).await
+        {
+            end
+        } else {
+            transport.event_range(by).await.map(|range| (range.epoch, range.last))
+        };
+        match end {
+            Ok(end) => Ok(end),
             Err(error) if error.kind() == TransportErrorKind::Refused => Ok((0, 0)),
             Err(error) => {
                 Err(JobError::new(JobErrorKind::Unavailable, format!("failed to cancel {self}: {error}")))
