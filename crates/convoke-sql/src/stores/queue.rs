@@ -25,6 +25,9 @@ use crate::{
 /// The longest wait for a connection. It is shorter than a caller's default timeout, so that the caller learns why it failed.
 const CONNECTION_WAIT_MAX: Duration = Duration::from_secs(4);
 
+/// Follows the error of a write that may have waited for a lock (`SQLITE_BUSY` is 5).
+const ONE_WRITER: &str = ". SQLite has one writer, so if the caller holds a transaction, commit that first";
+
 pub(crate) static SCHEMA: Statement = Statement::new(include_str!("queue/schema.sql"));
 
 /// `$2` holds the ID and the message of each row, one after another. `$3` lists their other columns and their offsets in `$2`.
@@ -102,7 +105,12 @@ impl<D: SqlDatabase> SqlQueues<D> {
         let error = |kind, cause: String| {
             TransportError::new(kind, format!("failed to write to the database: {cause}"))
         };
-        let not_stored = |cause| error(TransportErrorKind::Unavailable, describe(&cause));
+        let not_stored = |cause: sqlx::Error| {
+            let may_be_locked =
+                cause.as_database_error().is_none_or(|own| own.code().as_deref() == Some("5"));
+            let hint = if D::LABEL == "sqlite" && may_be_locked { ONE_WRITER } else { "" };
+            error(TransportErrorKind::Unavailable, describe(&cause) + hint)
+        };
         self.0.checked().await.map_err(|cause| error(TransportErrorKind::Unavailable, cause.to_string()))?;
         let by = Instant::now() + D::ANSWER_TIMEOUT.min(CONNECTION_WAIT_MAX);
         let mut connection = self.0.transactions.acquire(by).await.map_err(not_stored)?;

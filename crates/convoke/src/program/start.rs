@@ -2,7 +2,7 @@
 use convoke_axum::{ServedNode, fallbacks, health_routes, serve_node};
 use convoke_core::{App, BoxFuture, Error, Stores, health::Finding, wiring::BuildError};
 use tokio::net::TcpListener;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::{Program, start_error};
 use crate::Settings;
@@ -86,9 +86,13 @@ async fn with_nats(mut app: App, settings: &Settings) -> Result<App, Error> {
         return Ok(app);
     }
     let Some(config) = settings.nats.clone() else {
-        warn!(
-            "running without a broker: messages stay in this process and are lost when it exits; set NATS_URL to run several nodes, on a store other than SQLite"
-        );
+        if app.given_stores().and_then(|stores| stores.outbox.as_ref()?.queues()).is_some() {
+            info!("running without a broker: jobs, group events and dead letters are kept in the database");
+        } else {
+            warn!(
+                "running without a broker: messages stay in this process and are lost when it exits; to keep them, use SQLite or Postgres, or set NATS_URL"
+            );
+        }
         return Ok(app);
     };
     let transport = convoke_nats::Transport::connect_with(config).await.map_err(start_error)?;

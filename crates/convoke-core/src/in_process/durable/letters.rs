@@ -18,6 +18,11 @@ use crate::backend::{
 /// The dead letters and the parked messages of one service.
 pub(in crate::in_process) struct TableLetters(pub(in crate::in_process) Arc<DurableBus>);
 
+/// The tag of the replays that wait for a dead letter.
+fn replay_tag(letter: u64) -> String {
+    format!("{REPLAY}{letter}")
+}
+
 impl DurableBus {
     pub(in crate::in_process) async fn dead_letter(
         &self,
@@ -44,7 +49,8 @@ impl DurableBus {
         let queue = format!("{REPLAY}{}", letter.target());
         let is_job = letter.subscription == Subscription::Jobs;
         let reader = if is_job { format!("{JOB}{}", letter.message.name) } else { queue.clone() };
-        self.append(vec![letter_row(&queue, letter, order)?], by).await?;
+        let row = QueueRow { tag: replay_tag(order.letter), ..letter_row(&queue, letter, order)? };
+        self.append(vec![row], by).await?;
         Ok(self.readers.lock().contains_key(&reader))
     }
 
@@ -128,6 +134,9 @@ impl DeadLetters for TableLetters {
     fn discard(&self, number: u64, by: Instant) -> QueueCall<'_, bool> {
         Box::pin(async move {
             let Some(stored) = self.show(number, by).await? else { return Ok(false) };
+            let replays =
+                self.0.read(RowQuery::Tagged { tag: &replay_tag(number), skip: 0 }, PAGE_MAX, by).await?;
+            self.0.remove(&Vec::from_iter(replays.iter().map(|row| row.number)), by).await?;
             self.0.release_key(stored.letter, by).await?;
             Ok(!self.0.remove(&[number], by).await?.is_empty())
         })

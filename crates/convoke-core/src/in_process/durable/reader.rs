@@ -2,7 +2,11 @@
 //!
 //! One process at a time reads a queue, under a lease, so a row needs no write when it is taken. The lease only keeps order and
 //! saves work. Claims make each message complete once, even if two processes have it.
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::{TryFutureExt as _, future::OptionFuture};
 use tokio::{
@@ -32,6 +36,8 @@ use crate::{
 
 /// The interval at which a node looks for rows that became due, or that another process has stored or left.
 const POLL_EVERY: Duration = Duration::from_millis(500);
+/// A queue that has work in this many polls in a row, and no reader on this node, is reported.
+const UNREAD_POLLS: u64 = 10;
 /// A reader times the delayed jobs that are due within this. It leaves later ones to the poll.
 pub(super) const LOOK_AHEAD_MS: u64 = 1000;
 /// The shortest wait for a delayed job, so that those which are due together are read together.
@@ -115,12 +121,25 @@ impl DurableBus {
     /// Wakes the readers whose queues have work. One statement serves all of them.
     async fn poll(self: Arc<Self>, membership: Arc<BusMembership>) {
         let polling = async {
+            let mut unread = HashMap::<String, u64>::new();
             loop {
                 let heads = self.write_deferred().and_then(|()| self.settings.store.heads(&self.scope)).await;
                 let heads = heads.inspect_err(|error| debug!(%error, "failed to look for waiting work"));
+                let before = std::mem::take(&mut unread);
                 for (queue, _) in heads.iter().flatten().filter(|(_, due)| *due <= unix_ms() + LOOK_AHEAD_MS)
                 {
-                    self.readers.lock().get(queue).inspect(|reader| reader.notify_one());
+                    if let Some(reader) = self.readers.lock().get(queue) {
+                        reader.notify_one();
+                    } else if [JOB, TIMER, GROUP].iter().any(|kind| queue.starts_with(kind)) {
+                        let polls = before.get(queue).map_or(1, |polls| polls + 1);
+                        unread.insert(queue.clone(), polls);
+                        if polls == UNREAD_POLLS {
+                            warn!(
+                                queue,
+                                "messages wait in `convoke_queue`, and this node has no handler for them; deploy one, or delete the rows"
+                            );
+                        }
+                    }
                 }
                 let _ = timeout(POLL_EVERY, self.poll_now.notified()).await; // either ends the pause
             }
