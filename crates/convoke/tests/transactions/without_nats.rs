@@ -327,6 +327,7 @@ async fn a_locked_database_fails_an_enqueue_with_its_cause_and_stores_nothing() 
     let error = node.mediator().enqueue(Work(1)).timeout(PATIENCE).await.unwrap_err();
     assert_eq!(error.executed(), Executed::No, "{error}");
     assert!(error.to_string().contains("failed to write to the database"), "{error}");
+    assert!(error.to_string().contains("if the caller holds a transaction"), "{error}");
     raw_sql("ROLLBACK").execute(&mut other).await.unwrap();
     eventually_within(PATIENCE, "it recovers", async || node.mediator().enqueue(Work(0)).await.is_ok()).await;
     shop.counts(WAITING, 0).await;
@@ -381,4 +382,101 @@ async fn the_first_node_with_nats_carries_all_waiting_work_over() {
     after.has_followed((10..21).chain(0..3)).await;
     shop.counts("SELECT count(*) FROM projected WHERE number = 20", 1).await;
     assert_eq!(shop.count("SELECT count(*) FROM projected").await, 14);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_publish_that_reports_no_effect_reaches_no_projection() {
+    let shop = Shop::sqlite().await;
+    let node = ready(shop.app("shop", &World::open()).function(project)).await;
+    let publish =
+        async |key: String, number| node.mediator().publish(Moved { key, number }).timeout(PATIENCE).await;
+    assert_eq!(publish("x".repeat(2 << 20), 1).await.unwrap_err().executed(), Executed::No);
+
+    let refuse =
+        "CREATE TRIGGER refuse BEFORE INSERT ON convoke_queue BEGIN SELECT raise(ABORT, 'no room'); END";
+    let mut other = SqliteConnection::connect(&shop.url).await.unwrap();
+    raw_sql(refuse).execute(&mut other).await.unwrap();
+    assert_eq!(publish("a".into(), 2).await.unwrap_err().executed(), Executed::Unknown);
+    shop.counts("SELECT count(*) FROM projected WHERE number = 2", 1).await;
+    assert_eq!(shop.count("SELECT count(*) FROM projected").await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_without_a_key_is_remembered_for_longer_than_the_retention() {
+    let shop = Shop::sqlite().await;
+    let node = shop.start(&World::open()).await;
+    node.mediator().enqueue(Work(0)).await.unwrap();
+    node.mediator().enqueue(Work(1)).idempotency_key("own").await.unwrap();
+    shop.has_done_once(2).await;
+    let lasting = "SELECT count(*) FROM convoke_claims
+        WHERE scope LIKE '%alone.work.v1%' AND keep_until / 1000 > CAST(strftime('%s', 'now', '+6 days') AS INTEGER)";
+    shop.counts(lasting, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_never_ends_in_thirty_starts_is_dead_lettered_and_can_be_replayed() {
+    let (shop, stuck) = (Shop::sqlite().await, World::default());
+    let node = shop.start(&stuck).await;
+    node.mediator().enqueue(Work(0)).await.unwrap();
+    stuck.has_begun(1).await;
+    drop(node);
+    shop.database.execute(query("UPDATE convoke_claims SET attempt = 30")).await.unwrap();
+
+    let node = shop.start(&World::open()).await;
+    let letters = dead_letters(&node, 1).await;
+    assert!(letters[0].letter.errors[0].contains("never finished"), "{letters:?}");
+    replay(&node, &letters[0]).await;
+    shop.has_done_once(1).await;
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize, Command)]
+#[command(name = "alone.collect.v1")]
+struct Collect(usize);
+
+#[handler]
+async fn collect(Collect(events): Collect, cx: &Context, State(world): State<World>) -> Outcome<Collect> {
+    for number in 1..=events {
+        world.begun.fetch_max(number, Ordering::SeqCst);
+        cx.wait::<Moved>(&number.to_string(), HOUR).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_resumptions_of_a_workflow_are_not_crashes() {
+    let (shop, world) = (Shop::sqlite().await, World::open());
+    let app = App::new("shop").state(world.clone()).function(collect).awaits::<Moved>();
+    let node = ready(shop.database.add_to(app)).await;
+    let mediator = node.mediator();
+    let reaches = async |wanted: &str| {
+        eventually_within(PATIENCE, wanted, async || {
+            let state = format!("{:?}", mediator.job::<Collect>("all").state().await);
+            if state.contains(wanted) { Ok(()) } else { Err(state) }
+        })
+        .await;
+    };
+    mediator.enqueue(Collect(35)).idempotency_key("all").await.unwrap();
+    for number in 1..=35 {
+        world.has_begun(number).await;
+        reaches("Waiting").await;
+        mediator.publish(Moved { key: number.to_string(), number: 0 }).await.unwrap();
+    }
+    reaches("Done").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dropping_a_dead_letter_withdraws_its_waiting_replay() {
+    let shop = Shop::sqlite().await;
+    let node = shop.start(&World::open()).await;
+    node.mediator().enqueue(Work(-1)).await.unwrap();
+    let number = dead_letters(&node, 1).await[0].number;
+    shop.counts(WAITING, 1).await;
+    node.stop().await;
+
+    let without_handler = ready(shop.database.add_to(App::new("shop"))).await;
+    let (letters, by) = (without_handler.dead_letters().unwrap(), Instant::now() + PATIENCE);
+    assert!(letters.replay(number, by).await.unwrap());
+    assert_eq!(shop.count(WAITING).await, 2);
+    assert!(letters.discard(number, by).await.unwrap());
+    assert_eq!(shop.count(WAITING).await, 0);
 }

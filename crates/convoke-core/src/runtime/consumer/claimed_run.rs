@@ -10,7 +10,7 @@ use tracing::warn;
 use super::{
     ConsumerHandlers, HandlerWork, NodeCheckpoint, RecordedIn, WorkDone,
     retry::{Reruns, RunsEnded},
-    survival::has_survived,
+    survival::{has_survived, is_table_job, note_survived},
 };
 use crate::{
     backend::store::{ClaimKey, StoredOutcome},
@@ -24,8 +24,8 @@ use crate::{
     workflow::{self, DeadStage, EndedSteps, WAITED_RETENTION},
 };
 
-/// A group's event that was started this often and never finished is dead-lettered, because it probably crashes each node
-/// that runs it. Each replay allows as many again, and an event that is waiting for an outage to end is spared (`survival`).
+/// A group's event or a job of the table that was started this often and never finished is dead-lettered, because it probably
+/// crashes each node that runs it. Each replay allows as many again, and one that only waits is spared (`survival`).
 const CLAIMS_MAX: u32 = 30;
 
 /// The text in the dead letter of a command whose key was used for another command.
@@ -155,7 +155,8 @@ impl<'a> ClaimedRun<'a> {
         // The broker counts other messages' deliveries. In a group, its count restarts whenever a partition changes its reader.
         let claims_max = CLAIMS_MAX.saturating_mul(arrived.replays().saturating_add(1));
         let interrupted = self.interrupted.lock().take();
-        let is_suspect = self.in_group && claim.attempt > claims_max && interrupted.is_none();
+        let is_suspect =
+            claim.attempt > claims_max && interrupted.is_none() && (self.in_group || is_table_job(work));
         let ended = if is_suspect && !claim.guard(Box::pin(has_survived(node, &claim))).await? {
             let error = format!(
                 "it was started {} times and never finished: each node that took it crashed, hung or was restarted",
@@ -165,6 +166,12 @@ impl<'a> ClaimedRun<'a> {
         } else {
             let mut reruns = interrupted.map_or_else(|| Reruns::new(work), |reruns| *reruns);
             let ended = claim.guard(retries.resume(work, RecordedIn::Claim(&claim), &mut reruns)).await;
+            // An answer may still hold SQLite's only writer.
+            if ended.as_ref().is_ok_and(|ended| !matches!(ended, RunsEnded::Answered(..)))
+                && is_table_job(work)
+            {
+                Box::pin(note_survived(work, &claim)).await;
+            }
             ended.inspect_err(|_| *self.interrupted.lock() = Some(reruns.interrupt()))?
         };
         // A dead letter is not an outcome: its replay runs under the same key.
@@ -212,7 +219,9 @@ impl<'a> ClaimedRun<'a> {
         let lasts = node.stores.idempotency.is_shared() || node.transport.capability().networked;
         let outlasts_stream = self.in_group && !is_covered && lasts;
         let in_stream = if outlasts_stream { node.transport.event_retention() } else { None };
-        let in_table = || node.transport.in_process().filter(|_| self.in_group)?.group_retention();
+        // A job's idempotency key must become free after `retention`.
+        let has_own_key = || !self.in_group && self.work.arrived.incoming.envelope.idempotency_key.is_some();
+        let in_table = || node.transport.in_process().filter(|_| !has_own_key())?.group_retention();
         node.config
             .retention
             .max(self.work.arrived.replayable_for())

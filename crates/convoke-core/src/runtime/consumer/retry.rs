@@ -11,7 +11,10 @@ use std::{
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use super::{GiveUp, HandlerWork, Policy, survival::note_survived};
+use super::{
+    GiveUp, HandlerWork, Policy,
+    survival::{is_table_job, note_survived},
+};
 use crate::{
     backend::{coordinator::leadership::Fence, format::NewerFormat},
     base::clock::millis,
@@ -372,13 +375,12 @@ fn report_progress(reruns: &Reruns<'_>, cx: &Context, delivered: &Delivered) {
     }
 }
 
-/// Keeps a group's claim from counting as a crash.
+/// Keeps a claim from counting as a crash.
 async fn spare_claim(work: &HandlerWork, record: RecordedIn<'_>, reruns: &mut Reruns<'_>) {
     if let RecordedIn::Claim(claim) = record
-        && work.endpoint().info.options.group.is_some()
-        && reruns.tracked.is_patient()
+        && (work.endpoint().info.options.group.is_some() && reruns.tracked.is_patient() || is_table_job(work))
         && !std::mem::replace(&mut reruns.has_survived, true)
     {
-        note_survived(&work.server.node, claim).await;
+        note_survived(work, claim).await;
     }
 }

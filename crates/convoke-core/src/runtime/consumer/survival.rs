@@ -1,4 +1,4 @@
-//! Records that a group's event has not crashed its node, so that restarts during an outage do not dead-letter it.
+//! Records that a message has not crashed its node, so that outages and a workflow's resumptions do not dead-letter it.
 //!
 //! A claim only counts how often it was taken. A second, released claim marks each batch of claims in which the handler
 //! returned. It expires by itself.
@@ -6,9 +6,13 @@ use futures_util::future::join_all;
 use tracing::debug;
 use uuid::Uuid;
 
+use super::HandlerWork;
 use crate::{
     backend::store::{Claim, ClaimHolder, ClaimKey, ClaimStatus, Claimed},
+    in_process::InProcess,
+    message::MessageKind,
     runtime::{claim::OwnedClaim, node::NodeInner},
+    workflow::WAITED_RETENTION,
 };
 
 /// The claims that share a mark. The first batch needs none, so most events never get one.
@@ -16,24 +20,33 @@ const BATCH: u32 = 10;
 /// A mark protects the claims of its own batch and of this many later ones.
 const PROTECTED_BATCHES: u32 = 2;
 
+/// Returns `true` for a job in the database's table, which counts no deliveries.
+pub(super) fn is_table_job(work: &HandlerWork) -> bool {
+    work.endpoint().info.kind == MessageKind::Command
+        && work.server.node.transport.in_process().is_some_and(InProcess::is_durable)
+}
+
 /// Notes that the node has outlived an attempt under this claim.
-pub(super) async fn note_survived(node: &NodeInner, claim: &OwnedClaim<'_>) {
+pub(super) async fn note_survived(work: &HandlerWork, claim: &OwnedClaim<'_>) {
+    let node = &work.server.node;
     if claim.attempt < BATCH {
         return;
     }
     let (key, owner) = (mark(claim, claim.attempt / BATCH), Uuid::now_v7());
     let request = Claim { owner, message_id: claim.message_id, fingerprint: 0, lease: node.config.lease };
-    let kept = node.config.patience.max(node.transport.event_retention().unwrap_or_default());
+    let waits_for =
+        if is_table_job(work) { Some(WAITED_RETENTION) } else { node.transport.event_retention() };
+    let kept = node.config.patience.max(waits_for.unwrap_or_default());
     match node.stores.idempotency.claim(&key, request).await {
         Ok(Claimed::Owned { fence, .. }) => {
             node.release_claim(&key, ClaimHolder { owner, fence }, kept).await
         }
         Ok(_) => {}
-        Err(error) => debug!(%error, "failed to record that an event has not crashed its node"),
+        Err(error) => debug!(%error, "failed to record that a message has not crashed its node"),
     }
 }
 
-/// Returns `true` if a node outlived one of the event's recent claims, or if the store cannot say now.
+/// Returns `true` if a node outlived one of the message's recent claims, or if the store cannot say now.
 pub(super) async fn has_survived(node: &NodeInner, claim: &OwnedClaim<'_>) -> bool {
     let batch = claim.attempt / BATCH;
     let marks: Vec<_> =
