@@ -223,7 +223,7 @@ impl ConsumerHandlers {
 
     /// Runs one handler for one message, unless it is done already or the message is parked.
     async fn handle(&self, work: &HandlerWork, key: Option<&str>) -> WorkDone {
-        if NodeRun::of(self, work).is_some_and(|run| run.is_done()) || claimed_run::is_recorded(self, work) {
+        if NodeRun::of(self, work).is_some_and(|run| run.is_done()) || claimed_run::is_recorded(work) {
             work.count_repeat();
             return WorkDone::Handled;
         }

@@ -1,9 +1,15 @@
 //! Keeps the record of progress of a group's consumer while a session reads it, and notices a restored store.
 //!
 //! The record is in the store, and a copy of its serial number is in the bucket of nodes. The copy is written second and read
-//! first, so a record that is behind it has lost writes.
+//! first, so a record that is behind it has lost writes. A save that fails leaves the time of that in the copy. The store may
+//! then have lost work that no serial number shows, so the consumer goes back too, and the claims skip what has survived.
 
-use std::{collections::BTreeSet, pin::pin, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    pin::pin,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use convoke_core::backend::{
     store::{StoreError, StoreErrorKind},
@@ -30,7 +36,8 @@ const CHECK_EVERY_MAX: Duration = Duration::from_secs(60);
 const RENEW_EVERY: Duration = Duration::from_hours(24);
 /// The most conflicts in one save. Each means that another member has saved the record of the events without a key.
 const CONFLICTS_MAX: u32 = 16;
-/// The longest wait for the claims that are being committed, and then for the last save. A handover waits for both.
+/// The longest wait for the claims that are being committed, for the last save, and for noting its failure. A handover
+/// waits for each.
 const CLOSE_MAX: Duration = Duration::from_millis(700);
 
 /// Where a consumer has to read again, because the store has lost its later work.
@@ -41,7 +48,12 @@ pub(super) struct RestoredStore {
     pub(super) floor: u64,
     /// The wire names that the floor applies to. The group has added the others since.
     pub(super) names: BTreeSet<String>,
+    /// False if only a save has failed, and the claims of its events are still there.
+    is_reported: bool,
 }
+
+/// The content of the copy: the record's serial number, and the time at which the next save first failed.
+type SerialCopy = (u64, Option<SystemTime>);
 
 /// Why the record was not saved.
 enum Unsaved {
@@ -58,6 +70,7 @@ struct ProgressKeeper<'a> {
     flight: Arc<UnsettledEvents>,
     /// The consumer's name at the server.
     name: String,
+    copies: NodeRecords,
     /// The subject of the copy.
     subject: String,
     /// The stream's newest event at the attach.
@@ -78,7 +91,7 @@ pub(super) async fn run_session(
 ) -> SessionEnd {
     let part = match consumer.partitions {
         ConsumerPartitions::All => None,
-        ConsumerPartitions::Unkeyed => Some("unkeyed"),
+        ConsumerPartitions::Unkeyed => Some(GroupProgress::UNKEYED),
         ConsumerPartitions::Range(_) => consumer.name.split('=').nth(1),
     };
     let Some((part, (progress, consume))) =
@@ -87,12 +100,14 @@ pub(super) async fn run_session(
         return session::run(consumer, attached, cursor).await;
     };
     let (epoch, group) = (attached.epoch, consumer.name.split('=').next().unwrap_or_default());
+    let bucket = consumer.names.nodes_bucket();
     let mut keeper = ProgressKeeper {
         consumer,
         progress,
         flight: Arc::clone(&cursor.flight),
         name: attached.name.clone(),
-        subject: format!("$KV.{}.progress.{group}.{part}", consumer.names.nodes_bucket()),
+        copies: NodeRecords::new(&consumer.server.link, &consumer.server.requests, &bucket),
+        subject: format!("$KV.{bucket}.progress.{group}.{part}"),
         newest: cursor.newest.map(|(sequence, stored)| StreamMark::new(Position { epoch, sequence }, stored)),
         saved: None,
         is_due: true,
@@ -120,9 +135,12 @@ pub(super) async fn run_session(
     };
     SessionEnd::Lost(match unsaved {
         Unsaved::Restored(restored) => {
-            consumer.consume.notice(StreamNotice::Gap(StreamGap::CheckpointBehind { from: restored.floor }));
+            if restored.is_reported {
+                let gap = StreamGap::CheckpointBehind { from: restored.floor };
+                consumer.consume.notice(StreamNotice::Gap(gap));
+            }
             cursor.restored = Some(restored);
-            "the store was restored".into()
+            "the store may have lost its latest work".into()
         }
         Unsaved::Broker(error) => error.to_string().into(),
         Unsaved::Replaced | Unsaved::Store(_) => "its progress record was replaced".into(),
@@ -165,18 +183,46 @@ impl ProgressKeeper<'_> {
             self.progress.stop_covering();
             match unsaved {
                 Unsaved::Restored(_) | Unsaved::Replaced => return unsaved,
-                Unsaved::Broker(_) | Unsaved::Store(_) => self.is_due = true,
+                Unsaved::Broker(_) => {}
+                Unsaved::Store(_) => drop(self.note_failure().await),
             }
+            self.is_due = true;
         }
     }
 
-    /// Saves the last results. If that fails, their claims are still there for the next reader.
+    /// Saves the last results. If that fails, the next reader goes back and asks their claims.
     async fn close(&mut self) {
         drop(timeout(CLOSE_MAX, self.progress.close()).await);
         self.is_due |= self.progress.has_unsaved();
-        if self.is_due && self.consumer.server.link.is_connected() {
-            drop(timeout(CLOSE_MAX, self.save()).await);
+        if self.is_due
+            && self.consumer.server.link.is_connected()
+            && matches!(timeout(CLOSE_MAX, self.save()).await, Err(_) | Ok(Err(Unsaved::Store(_))))
+        {
+            drop(timeout(CLOSE_MAX, self.note_failure()).await);
         }
+    }
+
+    /// Notes in the copy that results could not be saved.
+    async fn note_failure(&self) -> Result<(), Error> {
+        if self.saved.is_some()
+            && self.progress.has_unsaved()
+            && let (revision, (serial, None)) = self.read_copy().await?
+        {
+            self.write_copy(revision, (serial, Some(SystemTime::now()))).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the copy's revision and content. This session's last save counts even if it was not copied.
+    async fn read_copy(&self) -> Result<(u64, SerialCopy), Error> {
+        let copy = self.copies.latest(&self.subject).await?;
+        let copied = copy.as_ref().and_then(|copy| serde_json::from_slice(&copy.content).ok());
+        let saved = self.saved.map(|(serial, ..)| (serial, None));
+        Ok((copy.map_or(0, |copy| copy.revision), copied.max(saved).unwrap_or_default()))
+    }
+
+    async fn write_copy(&self, revision: u64, copy: SerialCopy) -> Result<bool, Error> {
+        self.copies.write(&self.subject, revision, serde_json::json!(copy).to_string().into()).await
     }
 
     async fn save(&mut self) -> Result<(), Unsaved> {
@@ -199,11 +245,9 @@ impl ProgressKeeper<'_> {
 
     /// Compares the record with its copy, and writes both if that is due.
     async fn try_save(&mut self) -> Result<(), Unsaved> {
-        let EventConsumer { server, names, source, .. } = self.consumer;
-        let copies = NodeRecords::new(&server.link, &server.requests, &names.nodes_bucket());
-        let copy = copies.latest(&self.subject).await.map_err(Unsaved::Broker)?;
-        let copied = copy.as_ref().and_then(|copy| serde_json::from_slice(&copy.content).ok());
-        let serial = copied.max(self.saved.map(|(serial, ..)| serial)).unwrap_or(0);
+        let EventConsumer { names, source, .. } = self.consumer;
+        let (revision, (copied, failed)) = self.read_copy().await.map_err(Unsaved::Broker)?;
+        let serial = copied + u64::from(failed.is_some());
         let mut record = self.progress.load().await.map_err(Unsaved::Store)?;
         let is_behind = record.serial < serial;
         if !self.is_due && !is_behind {
@@ -213,8 +257,11 @@ impl ProgressKeeper<'_> {
         let info =
             self.consumer.progress(&names.stream(*source), &self.name).await.map_err(Unsaved::Broker)?;
         if is_behind && record.serial > 0 && info.metadata(RESTORED) < Some(serial) {
+            let is_old =
+                |at: SystemTime| at.elapsed().unwrap_or_default() + SAVE_EVERY > self.progress.retention;
+            let is_reported = record.serial < copied || failed.is_some_and(is_old);
             let ProgressRecord { floor, names, .. } = record;
-            return Err(Unsaved::Restored(RestoredStore { serial, floor, names }));
+            return Err(Unsaved::Restored(RestoredStore { serial, floor, names, is_reported }));
         }
         match self.saved {
             Some((_, era, _)) if is_behind || era != record.era => return Err(Unsaved::Replaced),
@@ -228,9 +275,7 @@ impl ProgressKeeper<'_> {
         self.is_loaded = true;
         self.progress.save(record).await.map_err(Unsaved::Store)?;
         self.saved = Some((serial, era, Instant::now()));
-        let written =
-            copies.write(&self.subject, copy.map_or(0, |copy| copy.revision), serial.to_string().into());
-        self.is_due = !written.await.unwrap_or(false);
+        self.is_due = !self.write_copy(revision, (serial, None)).await.unwrap_or(false);
         Ok(())
     }
 

@@ -175,6 +175,40 @@ async fn a_rewind_beyond_the_retention_runs_only_dead_letters_and_new_handlers()
     handle(&ledger, 20..25).await;
 }
 
+/// Counts the completed claims that outlast a short retention.
+const LONG_CLAIMS: &str = "SELECT count(*) FROM convoke_claims
+    WHERE state <> 0 AND keep_until > extract(epoch FROM now() + interval '1 hour') * 1000";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_claim_of_a_dead_letter_that_a_rewind_has_handled_lasts_for_its_replay() {
+    let Some(ledger) = open("dead letter handled by a rewind").await else { return };
+    let (fix, is_fixed) = watch::channel(false);
+    let app = || App::new("ledger").state(is_fixed.clone()).function(picky);
+    let node = ledger.start(app()).await;
+    ledger.post(0..5).await;
+    ledger.has_each_once("picky", [0, 1, 2, 4]).await;
+    node.stop().await;
+    expire_claims(&ledger).await;
+    fix.send_replace(true);
+    rewind(&ledger).await;
+    let _node = ledger.start(app()).await;
+    ledger.has_each_once("picky", 0..5).await;
+    ledger.counts(LONG_CLAIMS, 1).await;
+}
+
+#[handler(group = "books")]
+async fn recount(event: Counted, tx: Tx<Postgres>) -> Handled {
+    enter(tx, "recount", event.number).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_claims_of_an_unkeyed_event_with_two_handlers_last_for_a_replay() {
+    let Some(ledger) = open("unkeyed with two handlers").await else { return };
+    let _node = ledger.start(books().function(recount)).await;
+    ledger.mediator().publish(Counted { number: 0 }).timeout(PATIENCE).await.unwrap();
+    ledger.counts(LONG_CLAIMS, 2).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rewind_repeats_recent_work_whose_loss_the_group_has_not_noticed() {
     let Some(ledger) = Ledger::open("unnoticed loss").await else { return };
@@ -182,9 +216,42 @@ async fn a_rewind_repeats_recent_work_whose_loss_the_group_has_not_noticed() {
     handle(&ledger, 0..5).await;
     node.stop().await;
     ledger.run("TRUNCATE entries, convoke_claims").await;
+    ledger.run("DELETE FROM convoke_checkpoints WHERE scope LIKE '%:books:progress:%'").await;
     rewind(&ledger).await;
     let _node = ledger.start(books()).await;
     handle(&ledger, 5..10).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rewind_repeats_no_recent_event_whose_claim_is_gone() {
+    let Some(ledger) = Ledger::open("evicted claims").await else { return };
+    let node = ledger.start(books()).await;
+    handle(&ledger, 0..5).await;
+    node.stop().await;
+    ledger.run("DELETE FROM convoke_claims").await;
+    rewind(&ledger).await;
+    let _node = ledger.start(books()).await;
+    handle(&ledger, 5..10).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_does_lost_work_again_although_it_could_not_save_its_progress_since_the_backup() {
+    const REJECT_SAVES: &str = "ALTER TABLE convoke_checkpoints ADD CONSTRAINT unsaved CHECK (scope NOT LIKE '%:progress:%') NOT VALID";
+    let Some(mut ledger) = Ledger::open("failed saves").await else { return };
+    ledger.config.leave_timeout = Duration::from_secs(5);
+    let node = ledger.start(books()).await;
+    handle(&ledger, 0..5).await;
+    ledger.run(REJECT_SAVES).await;
+    ledger.run(BACK_UP).await;
+    ledger.post(0..5).await; // the same keys, whose ranges are known to have a record
+    ledger.counts("SELECT count(*) FROM entries WHERE who = 'group'", 10).await;
+    ledger.settled().await;
+    node.stop().await;
+    ledger.run("ALTER TABLE convoke_checkpoints DROP CONSTRAINT unsaved").await;
+    ledger.run(RESTORE).await;
+    let _node = ledger.start(books()).await;
+    ledger.counts("SELECT count(*) FROM entries WHERE who = 'group'", 10).await;
+    ledger.has_each_once("group", (0..10).map(|row| row / 2)).await;
 }
 
 /// How often each handler has completed each number. While `holds` is set, the first event does not complete.

@@ -3,7 +3,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
     sync::Arc,
-    time::SystemTime,
+    time::{Duration, SystemTime},
 };
 
 use serde::{Deserialize, Serialize};
@@ -30,6 +30,8 @@ const UNSAVED_MAX: usize = 65_536;
 pub struct GroupProgress {
     store: Arc<dyn InboxStore>,
     scope: String,
+    /// How long a covered claim lasts.
+    pub retention: Duration,
     /// The wire name and the name of each handler on this node.
     handlers: Vec<(&'static str, String)>,
     /// Returns `false` while the store may belong to another broker, whose positions mean other events.
@@ -86,13 +88,25 @@ impl RecordContent for ProgressRecord {
 }
 
 impl GroupProgress {
+    /// The name of the part that has the events without a key.
+    pub const UNKEYED: &str = "unkeyed";
+
     pub(crate) fn new(
         store: Arc<dyn InboxStore>,
         scope: String,
+        retention: Duration,
         handlers: Vec<(&'static str, String)>,
         is_paired: Box<dyn Fn() -> bool + Send + Sync>,
     ) -> Self {
-        Self { store, scope, handlers, is_paired, state: Mutex::default(), commits: RwLock::new(()) }
+        Self {
+            store,
+            scope,
+            retention,
+            handlers,
+            is_paired,
+            state: Mutex::default(),
+            commits: RwLock::new(()),
+        }
     }
 
     /// Notes that an event is passed to its handlers.
@@ -110,8 +124,12 @@ impl GroupProgress {
     }
 
     /// Returns a guard if the next save will cover a claim that completes now. Hold it until the result is noted.
-    pub(crate) fn cover(&self) -> Option<RwLockReadGuard<'_, ()>> {
-        let (guard, state) = (self.commits.try_read().ok(), self.state.lock());
+    ///
+    /// An event without a key is not covered if it has other handlers. Should one of them never finish, the broker gives the
+    /// event up for all, and its replay asks only the claims.
+    pub(crate) fn cover(&self, has_other_handlers: bool) -> Option<RwLockReadGuard<'_, ()>> {
+        let may_be_given_up = has_other_handlers && self.scope.ends_with(Self::UNKEYED);
+        let (guard, state) = (self.commits.try_read().ok().filter(|_| !may_be_given_up), self.state.lock());
         guard.filter(|_| state.covers_claims && !state.is_closed && state.unsaved.len() < UNSAVED_MAX / 2)
     }
 

@@ -55,18 +55,10 @@ pub(super) async fn run_in_group(consumer: &ConsumerHandlers, group: &str, work:
 
 /// Returns `true` if the group's record of progress says that the handler has handled the event.
 #[inline]
-pub(super) fn is_recorded(consumer: &ConsumerHandlers, work: &HandlerWork) -> bool {
-    let (node, arrived) = (&consumer.node, &work.arrived);
-    let Some((progress, mark)) = arrived.progress.as_ref().and_then(|all| Some((all, arrived.mark()?)))
-    else {
-        return false;
-    };
-    // A store can lose its last commits just before the record covers them. So after a rewind, recent claims decide, unless
-    // the store is short of room and may have dropped them.
-    let asks_claim = mark.position.sequence <= consumer.retries.repeats_until.load(Ordering::Relaxed)
-        && mark.stored.elapsed().unwrap_or_default() < node.config.retention / 2
-        && node.stores.idempotency.warning().is_none();
-    !asks_claim && progress.has_handled(&arrived.incoming.name, work.title(), mark)
+pub(super) fn is_recorded(work: &HandlerWork) -> bool {
+    let (arrived, name) = (&work.arrived, &work.arrived.incoming.name);
+    let Some(progress) = &arrived.progress else { return false };
+    arrived.mark().is_some_and(|mark| progress.has_handled(name, work.title(), mark))
 }
 
 /// Runs an enqueued command on this node. It takes the same claim as a sent command, so a key runs once either way.
@@ -190,7 +182,8 @@ impl<'a> ClaimedRun<'a> {
                         StoredOutcome { rejected: false, answer: Bytes::new() }
                     });
                     let retention = steps.as_ref().map(EndedSteps::retention).unwrap_or_default();
-                    let cover = arrived.progress.as_ref().and_then(|progress| progress.cover());
+                    let progress = arrived.progress.as_ref().filter(|_| !self.may_have_letter(claim.attempt));
+                    let cover = progress.and_then(|progress| progress.cover(work.shared));
                     let retention = retention.max(self.retention(cover.is_some()));
                     claim.commit(&outcome, retention, &staged).await?;
                     arrived.note_progress(handler, true);
@@ -209,6 +202,12 @@ impl<'a> ClaimedRun<'a> {
         };
         claim.release().await;
         Ok(done)
+    }
+
+    /// Returns `true` if an earlier delivery may have left a dead letter. Its replay asks only the claim, which must then last.
+    fn may_have_letter(&self, attempt: u32) -> bool {
+        let repeats_until = self.consumer.retries.repeats_until.load(Ordering::Relaxed);
+        attempt > 1 || self.work.arrived.incoming.position.is_some_and(|at| at.sequence <= repeats_until)
     }
 
     /// How long a message is remembered as handled. A group's event can be delivered again for as long as the stream keeps it,

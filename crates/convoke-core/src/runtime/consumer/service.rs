@@ -152,6 +152,7 @@ impl Consume for ConsumerService {
         let progress = Arc::new(GroupProgress::new(
             stores.inbox.clone(),
             format!("{}:{}:{group}:progress:{part}", identity.namespace, identity.service),
+            node.config.retention,
             handlers.map(|info| (info.name, info.title.to_string())).collect(),
             Box::new(move || pairing.as_ref().is_none_or(|pairing| pairing.is_paired())),
         ));

@@ -86,7 +86,8 @@ fn describe(gap: StreamGap, subscription: &Subscription) -> (&'static str, Strin
         // Each of a group's consumers goes back to its own position.
         StreamGap::CheckpointBehind { .. } if matches!(subscription, Subscription::Group(_)) => (
             CHECKPOINT_BEHIND,
-            "the store was restored or lost writes, so the events that it no longer records are handled again".to_owned(),
+            "the store was restored or lost writes, so the events that it no longer records are handled again; \
+             if its last work is older than `retention`, the last 2 s of that work can be done twice".to_owned(),
         ),
         StreamGap::CheckpointBehind { from } => (
             CHECKPOINT_BEHIND,
