@@ -60,7 +60,7 @@ use member::BusMembership;
 
 #[doc(hidden)]
 pub use crate::base::test_clock::TestClock;
-pub(crate) use durable::prepare_waiting_work;
+pub(crate) use durable::{check_waiting_events, prepare_waiting_work};
 pub(crate) use stores::stores_of_one_node;
 pub use stores::{InProcessStores, stores_in_process};
 pub use watch::{Bus, Faults};

@@ -447,6 +447,9 @@ impl convoke_core::backend::transport::Transport for Transport {
         let names = self.names.get()?;
         Some(BrokerPauses::new(ServiceRecord::new(&self.server, names, names.pause_record(), true)))
     }
+    fn event_stream_size(&self) -> Option<u64> {
+        Some(self.config.events_size())
+    }
     fn event_retention(&self) -> Option<Duration> {
         Some(self.server.limits.event_age(&self.config))
     }

@@ -24,7 +24,7 @@ use crate::{
     base::log_limit::OutageLines,
     config::Config,
     handler::{OnDead, behavior::Wrap, description::Description, registry::RegisteredHandler},
-    in_process::{InProcessStores, prepare_waiting_work},
+    in_process::{InProcessStores, check_waiting_events, prepare_waiting_work},
     message::{MessageKind, start_error::Error},
     runtime::{
         claim::Leases,
@@ -100,9 +100,10 @@ impl Built {
         )
     }
 
-    /// Logs the handlers that were found, because a crate that is not linked is not found.
+    /// Logs the warnings, and the handlers that were found, because a crate that is not linked is not found.
     fn log_catalogue(&self) {
         let node = &self.identity.node;
+        self.warnings.iter().for_each(|warning| warn!(node, "{warning}"));
         match self.forgotten {
             Some(remedy) => return warn!(node, "the node handles nothing: {remedy}"),
             None if self.registered.is_empty() => return info!(node, "the node has no handlers"),
@@ -134,7 +135,6 @@ impl Built {
 
     async fn start_here(self, preparation: Preparation) -> Result<Node, Error> {
         self.log_catalogue();
-        self.warnings.iter().for_each(|warning| warn!(node = self.identity.node, "{warning}"));
         let Self { identity, config, transport, stores, leading, health_checks, registered, .. } = self;
         let Self { singletons, scheduled, wraps, carried, awaited, .. } = self;
         transport.open(&identity).await?;
@@ -225,6 +225,7 @@ fn shared(
         newer_records: NewerRecords::default(),
         claim_queues: ClaimQueues::default(),
         problems: Arc::default(),
+        is_moving: AtomicBool::new(false),
         stopping: watch::Sender::new(false),
     }
 }
@@ -251,21 +252,21 @@ type Preparation = BoxFuture<'static, Result<(), Error>>;
 /// Returns the tasks that keep the pairing and follow the pauses. The pairing follows the other checks, so that a node which
 /// fails them changes none.
 async fn prepare_stores(
-    inner: &NodeInner,
+    inner: &Arc<NodeInner>,
     plan: &GroupPlan,
     preparation: Preparation,
 ) -> Result<JoinSet<()>, Error> {
     if !plan.groups.is_empty() {
         inner.transport.prepare_groups(&GroupPlan { is_trial: true, ..plan.clone() }).await?;
     }
+    let is_responsive = check_waiting_events(inner).await?;
     read_models::prepare(inner).await?;
     let mut pairing = match &inner.pairing {
         Some(pairing) => pairing.start().await?,
         None => JoinSet::new(),
     };
     preparation.await?;
-    let has_commands = inner.endpoints.values().any(|endpoint| endpoint.info.kind == MessageKind::Command);
-    prepare_waiting_work(inner, plan, has_commands, &mut pairing).await?;
+    prepare_waiting_work(inner, plan, is_responsive, &mut pairing).await?;
     inner.pauses.start(inner, &mut pairing).await;
     Ok(pairing)
 }

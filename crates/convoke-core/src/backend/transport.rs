@@ -235,6 +235,11 @@ pub trait Transport: Any + Send + Sync {
     fn event_retention(&self) -> Option<Duration> {
         None
     }
+    /// Returns the size at which the event stream drops its oldest events, if it has one.
+    #[doc(hidden)]
+    fn event_stream_size(&self) -> Option<u64> {
+        None
+    }
     /// Returns the ids of those `events` that are already stored, but that [`publish`](Self::publish) would store again
     /// because the duplicate window has passed. None of them was first published more than `age` ago.
     ///

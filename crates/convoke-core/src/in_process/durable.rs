@@ -39,7 +39,7 @@ use crate::{
 use deferred::DeferredWrites;
 pub(super) use letters::TableLetters;
 use rows::{GROUP, JOB, TIMER, message_row, time};
-pub(crate) use startup::prepare_waiting_work;
+pub(crate) use startup::{check_waiting_events, prepare_waiting_work};
 use writer::RowWriter;
 
 /// What a bus needs of its node to be durable.

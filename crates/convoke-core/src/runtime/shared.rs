@@ -1,5 +1,8 @@
 //! The parts of a node that know nothing of its handlers.
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 use tokio::{
     sync::watch,
@@ -59,6 +62,8 @@ pub(crate) struct NodeShared {
     pub(crate) problems: Arc<NodeProblems>,
     pub(crate) newer_records: NewerRecords,
     pub(crate) claim_queues: ClaimQueues,
+    /// True while jobs move from the database to the service's first broker.
+    pub(crate) is_moving: AtomicBool,
     pub(crate) stopping: watch::Sender<bool>,
 }
 

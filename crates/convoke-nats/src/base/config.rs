@@ -277,6 +277,9 @@ impl Config {
         let share = u128::from(default) * u128::from(total) / u128::from(STORAGE_DEFAULT);
         u64::try_from(share).unwrap_or(total)
     }
+    pub(crate) fn events_size(&self) -> u64 {
+        self.size(self.events.stream_bytes_max, EventConfig::default().stream_bytes_max)
+    }
     /// The size of each of the two streams for enqueued commands.
     pub(crate) fn jobs_size(&self) -> u64 {
         self.size(self.jobs.stream_bytes_max, JobConfig::default().stream_bytes_max)

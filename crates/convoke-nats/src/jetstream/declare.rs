@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::{
-    base::config::{DeadLetterConfig, EventConfig},
+    base::config::DeadLetterConfig,
     base::{
         config::Config,
         error::Error,
@@ -155,8 +155,7 @@ pub(crate) fn streams(config: &Config, names: &NodeSubjects) -> [Value; 8] {
         events.max_age,
         window(events.max_age),
     );
-    stored["max_bytes"] =
-        config.size(events.stream_bytes_max, EventConfig::default().stream_bytes_max).into();
+    stored["max_bytes"] = config.events_size().into();
     stored["max_msg_size"] = events.event_bytes_max.into();
     let work = |source, subjects: &[String]| {
         let mut work = common(names.stream(source), subjects, Duration::ZERO, jobs.duplicate_window);

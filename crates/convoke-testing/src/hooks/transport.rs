@@ -106,6 +106,9 @@ impl<H: Hooks> Transport for Hooked<dyn Transport, H> {
     fn test_clock(&self) -> Option<&Arc<convoke_core::in_process::TestClock>> {
         self.inner.test_clock()
     }
+    fn event_stream_size(&self) -> Option<u64> {
+        self.inner.event_stream_size()
+    }
     fn event_retention(&self) -> Option<Duration> {
         self.inner.event_retention()
     }

@@ -180,6 +180,9 @@ impl Transport for OutsideTransport {
     fn test_clock(&self) -> Option<&Arc<convoke_core::in_process::TestClock>> {
         self.inner.test_clock()
     }
+    fn event_stream_size(&self) -> Option<u64> {
+        self.inner.event_stream_size()
+    }
     fn event_retention(&self) -> Option<Duration> {
         self.inner.event_retention()
     }

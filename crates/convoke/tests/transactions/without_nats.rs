@@ -1,4 +1,6 @@
 //! A service with a database and no broker keeps its waiting work. Dropping a node stands for a kill.
+mod moving;
+
 use std::{
     sync::{
         Arc, Mutex,

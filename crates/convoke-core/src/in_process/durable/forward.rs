@@ -15,11 +15,11 @@ use crate::{
     backend::{
         queue::{PAGE_MAX, QueueRow, QueueStore, RowQuery},
         transport::{
-            GroupPlan, Outgoing, PARTITION_UNKEYED, Transport, TransportError, TransportErrorKind,
-            TransportHealth,
+            GroupPlan, Outgoing, PARTITION_UNKEYED, TransportError, TransportErrorKind, TransportHealth,
         },
     },
-    runtime::{pairing::PairingGuard, projection::MOVED_HEADER},
+    base::log_limit::LogLimit,
+    runtime::{node::NodeInner, projection::MOVED_HEADER},
 };
 
 /// The longest time that the broker may take to store one row.
@@ -29,35 +29,40 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 pub(super) struct RowForwarder {
     pub(super) store: Arc<dyn QueueStore>,
     pub(super) scope: String,
-    pub(super) service: String,
-    pub(super) transport: Arc<dyn Transport>,
-    pub(super) pairing: Option<Arc<PairingGuard>>,
+    pub(super) node: Arc<NodeInner>,
     pub(super) plan: GroupPlan,
 }
 
+/// The rows that one pass moves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pass {
+    /// Events, dead letters and parked messages.
+    WithoutJobs,
+    Undelayed,
+    Delayed,
+}
+
 impl RowForwarder {
-    /// Forwards the delayed jobs, or all other rows. It fails once it has made no progress for `patience`.
-    pub(super) async fn run(&self, is_delayed: bool, patience: Duration) -> Result<(), TransportError> {
-        let (mut after, mut moved, mut progressed) = (0, 0, Instant::now());
+    /// Forwards the pauses, and then the rows. It fails once it has made no progress for `patience`.
+    pub(super) async fn run(&self, pass: Pass, patience: Duration) -> Result<(), TransportError> {
+        let (mut after, mut moved, mut progressed, failures) = (0, 0, Instant::now(), LogLimit::default());
         loop {
-            let error = match self
-                .store
-                .read(&self.scope, RowQuery::Stored { is_delayed, after }, PAGE_MAX)
-                .await
-            {
+            let error = match self.next_page(pass, after).await {
                 Ok(page) if page.is_empty() => break,
-                Ok(page) => match self.forward_page(&page, moved == 0).await {
+                Ok(page) => match self.forward_page(&page, pass, after == 0).await {
                     Ok(rows) => {
                         (after, moved, progressed) =
                             (page[page.len() - 1].number, moved + rows, Instant::now());
                         continue;
                     }
                     Err(error) => {
-                        warn!(%error, "failed to move waiting work from the database to the broker; retrying");
+                        if failures.count().is_some() {
+                            warn!(%error, "failed to move waiting work from the database to the broker; retrying");
+                        }
                         error
                     }
                 },
-                Err(error) if error.kind() == TransportErrorKind::Refused => return Err(error),
+                Err(error) if error.kind() == TransportErrorKind::Refused => break, // there is no table
                 Err(error) => {
                     debug!(%error, "failed to look for waiting work; retrying");
                     error
@@ -69,25 +74,45 @@ impl RowForwarder {
             sleep(RETRY_PAUSE).await;
         }
         if moved > 0 {
-            info!(rows = moved, is_delayed, "moved waiting work from the database to the broker");
+            info!(rows = moved, ?pass, "moved waiting work from the database to the broker");
         }
         Ok(())
     }
 
-    /// Returns the number of rows that it has moved.
-    async fn forward_page(&self, page: &[QueueRow], is_first: bool) -> Result<usize, TransportError> {
-        if let Some(pairing) = &self.pairing
-            && !pairing.is_paired_now().await
-        {
-            let text = "the store and the broker are not paired yet";
-            return Err(TransportError::new(TransportErrorKind::Unavailable, text));
+    /// Returns no row before the pauses are in the broker, or while the sides are not paired.
+    async fn next_page(&self, pass: Pass, after: u64) -> Result<Vec<QueueRow>, TransportError> {
+        let (pauses, records) = (&self.node.pauses, &self.node.stores.inbox);
+        if after == 0 && !pauses.left_in(records).await.map_err(unavailable)?.is_empty() {
+            self.check_paired().await?;
+            pauses.take_from(records).await.map_err(unavailable)?;
         }
+        let query = RowQuery::Stored { is_delayed: pass == Pass::Delayed, after };
+        let page = self.store.read(&self.scope, query, PAGE_MAX).await?;
+        if !page.is_empty() {
+            self.check_paired().await?;
+        }
+        Ok(page)
+    }
+
+    async fn check_paired(&self) -> Result<(), TransportError> {
+        let Some(pairing) = &self.node.pairing else { return Ok(()) };
+        let text = "the store and the broker are not paired yet";
+        pairing.is_paired_now().await.then_some(()).ok_or_else(|| unavailable(text))
+    }
+
+    /// Returns the number of rows that it has moved.
+    async fn forward_page(
+        &self,
+        page: &[QueueRow],
+        pass: Pass,
+        is_first: bool,
+    ) -> Result<usize, TransportError> {
         // A group that starts at the end of the stream must fix that point before its events are stored.
         if is_first && self.plan.starts_now() {
-            self.transport.prepare_groups(&self.plan).await?;
+            self.node.transport.prepare_groups(&self.plan).await?;
         }
         let mut lanes: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for row in page {
+        for row in page.iter().filter(|row| pass != Pass::WithoutJobs || !row.queue.starts_with(JOB)) {
             let is_message = [GROUP, JOB, TIMER].iter().any(|kind| row.queue.starts_with(kind));
             let message = is_message.then(|| message_of(row.id, &row.message));
             let partition = message.iter().flatten().next().map(|message| message.partition);
@@ -114,14 +139,16 @@ impl RowForwarder {
 
     fn is_permanent(&self, error: &TransportError) -> bool {
         use TransportErrorKind::{NoRoom, Refused, TooLarge};
-        matches!(error.kind(), NoRoom | Refused | TooLarge) && self.transport.health() == TransportHealth::Up
+        matches!(error.kind(), NoRoom | Refused | TooLarge)
+            && self.node.transport.health() == TransportHealth::Up
     }
 
     async fn forward(&self, row: &QueueRow, message: Option<Outgoing>) -> Result<(), TransportError> {
-        let (transport, by) = (&self.transport, Instant::now() + CALL_MAX);
+        let (transport, by) = (&self.node.transport, Instant::now() + CALL_MAX);
         let Some(mut message) = message else { return self.forward_letter(row, by).await };
         let stored = if row.queue.starts_with(GROUP) {
-            let _ = message.envelope.headers.insert(MOVED_HEADER, &self.service); // only full headers reject it
+            // Only full headers reject it.
+            let _ = message.envelope.headers.insert(MOVED_HEADER, &self.node.identity.service);
             transport.publish(message, by)
         } else if let Ok(job) = u128::from_str_radix(&row.tag, 16) {
             transport.enqueue_copy(job, message, time(row.due), by)
@@ -133,9 +160,9 @@ impl RowForwarder {
 
     async fn forward_letter(&self, row: &QueueRow, by: Instant) -> Result<(), TransportError> {
         let refused = || TransportError::new(TransportErrorKind::Refused, "the broker has no place for it");
-        let parking = || self.transport.parking().ok_or_else(refused);
+        let parking = || self.node.transport.parking().ok_or_else(refused);
         match &*row.queue {
-            DEAD => self.transport.dead_letter(letter_of(row)?.0, by).await.map(drop),
+            DEAD => self.node.transport.dead_letter(letter_of(row)?.0, by).await.map(drop),
             HELD => parking()?.hold(&place_of(row), Some(head_of(row)?), by).await,
             PARKED => parking()?
                 .park(&place_of(row), letter_of(row)?.0, by)
@@ -144,8 +171,8 @@ impl RowForwarder {
                 .ok_or_else(refused),
             queue if queue.starts_with(REPLAY) => {
                 let ((letter, order), letters) =
-                    (letter_of(row)?, self.transport.dead_letters().ok_or_else(refused)?);
-                let number = self.transport.dead_letter(letter, by).await?;
+                    (letter_of(row)?, self.node.transport.dead_letters().ok_or_else(refused)?);
+                let number = self.node.transport.dead_letter(letter, by).await?;
                 let repeated =
                     if order.skip { letters.discard(number, by) } else { letters.replay(number, by) };
                 // A node may lack the permission, and the dead letter is safe.
@@ -157,4 +184,8 @@ impl RowForwarder {
             _ => Err(refused()),
         }
     }
+}
+
+fn unavailable(cause: impl std::fmt::Display) -> TransportError {
+    TransportError::new(TransportErrorKind::Unavailable, cause.to_string())
 }

@@ -1,31 +1,70 @@
 //! What a starting node does about waiting work: it moves that to its broker, or says that it stays in memory.
-use std::time::Duration;
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
-use tokio::{task::JoinSet, time::timeout};
-use tracing::{debug, info, warn};
+use tokio::{join, task::JoinSet, time::timeout};
+use tracing::{info, warn};
 
-use super::{forward::RowForwarder, scope_of};
+use super::{
+    forward::{Pass, RowForwarder},
+    rows::GROUP,
+    scope_of,
+};
 use crate::{
-    backend::transport::{GroupPlan, TransportErrorKind},
-    message::start_error::Error,
-    runtime::shared::NodeShared,
+    backend::{
+        queue::{PAGE_MAX, RowQuery},
+        transport::{GroupPlan, TransportErrorKind},
+    },
+    message::{MessageKind, start_error::Error},
+    runtime::node::NodeInner,
 };
 
 /// How long a start waits for the database. If that is slower, the rows are moved in the background.
 const LOOK_MAX: Duration = Duration::from_secs(2);
 /// How long a start waits for the broker while there are rows to move.
 const MOVE_PATIENCE: Duration = Duration::from_secs(30);
+/// An estimate of the bytes that a stream adds to each event.
+const EVENT_OVERHEAD: u64 = 256;
+
+/// Fails if the stream might drop waiting events before their groups read them. Returns `false` if the database is too slow.
+///
+/// It precedes the pairing, so that the service can start again without its broker.
+pub(crate) async fn check_waiting_events(node: &NodeInner) -> Result<bool, Error> {
+    let store = node.stores.outbox.as_ref().and_then(|outbox| outbox.queues());
+    let Some((store, limit)) = store.zip(node.transport.event_stream_size()) else { return Ok(true) };
+    let (scope, mut after, mut bytes, mut previous) = (scope_of(&node.identity), 0, 0, None);
+    while bytes <= limit / 2 {
+        let read = store.read(&scope, RowQuery::Stored { is_delayed: false, after }, PAGE_MAX);
+        let Ok(page) = timeout(LOOK_MAX, read).await else { return Ok(false) };
+        let Some(page) = page.ok().filter(|page| !page.is_empty()) else { return Ok(true) };
+        after = page[page.len() - 1].number;
+        // An event has a row for each group, and is stored once.
+        let events = page.iter().filter(|row| row.queue.starts_with(GROUP));
+        let events = events.filter(|row| previous.replace(row.id) != Some(row.id));
+        bytes += events.map(|row| row.message.len() as u64 + EVENT_OVERHEAD).sum::<u64>();
+    }
+    Err(Error::start(format!(
+        "the events that wait in the database take over half of the stream's {limit} bytes, so moving them could lose some: \
+         run the service without NATS until its groups have handled them, or raise `events.stream_bytes_max`"
+    )))
+}
 
 /// Precedes the relay and the consumers, so that no newer message of a key overtakes a waiting one.
 pub(crate) async fn prepare_waiting_work(
-    node: &NodeShared,
+    node: &Arc<NodeInner>,
     plan: &GroupPlan,
-    has_commands: bool,
+    is_responsive: bool,
     tasks: &mut JoinSet<()>,
 ) -> Result<(), Error> {
     if node.transport.capability().networked {
-        return move_to_broker(node, plan, tasks).await;
+        let store = node.stores.outbox.as_ref().and_then(|outbox| outbox.queues());
+        let Some(store) = store else { return Ok(()) };
+        let (scope, node, plan) = (scope_of(&node.identity), node.clone(), plan.clone());
+        return move_all(RowForwarder { store, scope, node, plan }, is_responsive, tasks).await;
     }
+    let has_commands = node.endpoints.values().any(|endpoint| endpoint.info.kind == MessageKind::Command);
     let is_affected = node.transport.test_clock().is_none() && (has_commands || !plan.groups.is_empty());
     let Some(bus) = node.transport.in_process().filter(|_| is_affected) else { return Ok(()) };
     match bus.durable.get() {
@@ -39,30 +78,29 @@ pub(crate) async fn prepare_waiting_work(
     Ok(())
 }
 
-async fn move_to_broker(node: &NodeShared, plan: &GroupPlan, tasks: &mut JoinSet<()>) -> Result<(), Error> {
-    let Some(store) = node.stores.outbox.as_ref().and_then(|outbox| outbox.queues()) else { return Ok(()) };
-    let forwarder = RowForwarder {
-        store,
-        scope: scope_of(&node.identity),
-        service: node.identity.service.clone(),
-        transport: node.transport.clone(),
-        pairing: node.pairing.clone(),
-        plan: plan.clone(),
+async fn move_all(mover: RowForwarder, is_responsive: bool, tasks: &mut JoinSet<()>) -> Result<(), Error> {
+    let has_work = || async {
+        match mover.store.heads(&mover.scope).await {
+            Ok(queues) if !queues.is_empty() => Some(true),
+            Err(error) if error.kind() != TransportErrorKind::Refused => None,
+            _ => Some(!mover.node.pauses.left_in(&mover.node.stores.inbox).await.ok()?.is_empty()),
+        }
     };
-    match timeout(LOOK_MAX, forwarder.store.heads(&forwarder.scope)).await {
-        Ok(Ok(queues)) if queues.is_empty() => return Ok(()),
-        Ok(Err(error)) if error.kind() == TransportErrorKind::Refused => return Ok(()), // there is no table
-        Ok(Ok(_)) => forwarder.run(false, MOVE_PATIENCE).await.map_err(|error| {
-            Error::start(format!("failed to move waiting work from the database to the broker: {error}"))
-        })?,
-        Ok(Err(_)) | Err(_) => {}
+    match if is_responsive { timeout(LOOK_MAX, has_work()).await } else { Ok(None) } {
+        Ok(Some(false)) => return Ok(()),
+        Ok(Some(true)) => {
+            mover.run(Pass::WithoutJobs, MOVE_PATIENCE).await.map_err(|error| {
+                Error::start(format!("failed to move waiting work from the database to the broker: {error}"))
+            })?;
+            let _ = mover.run(Pass::Undelayed, Duration::ZERO).await; // the rest moves as consumers make room
+            mover.node.is_moving.store(true, Ordering::SeqCst);
+        }
+        Ok(None) | Err(_) => {}
     }
     tasks.spawn(async move {
-        for is_delayed in [false, true] {
-            if let Err(error) = forwarder.run(is_delayed, Duration::MAX).await {
-                debug!(%error, "failed to look for waiting work");
-            }
-        }
+        // Neither gives up.
+        let _ = join!(mover.run(Pass::Undelayed, Duration::MAX), mover.run(Pass::Delayed, Duration::MAX));
+        mover.node.is_moving.store(false, Ordering::SeqCst);
     });
     Ok(())
 }

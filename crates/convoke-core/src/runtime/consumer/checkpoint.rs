@@ -157,7 +157,9 @@ impl NodeCheckpoint {
         self.load_once(node).await.then_some(())?;
         let mut state = self.state.lock();
         // A store that ends with the node has only the checkpoints that were saved with staged messages.
-        let is_reliable = state.is_resumed || node.stores.inbox.outlives_node();
+        // A custom transport may not say where it starts either, so only one with a stream of known size tells them apart.
+        let is_of_bus = state.progress.is_of_bus() && node.transport.event_stream_size().is_some();
+        let is_reliable = state.is_resumed || node.stores.inbox.outlives_node() && !is_of_bus;
         state.progress.resume_point().filter(|_| is_reliable)
     }
 

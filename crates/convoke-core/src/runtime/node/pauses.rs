@@ -12,7 +12,7 @@ use tracing::{debug, info, warn};
 use crate::{
     backend::{
         format::{RecordFormat, UnknownFields},
-        store::{RecordContent, StoreError, StoreErrorKind, VersionedRecord},
+        store::{InboxStore, RecordContent, StoreError, StoreErrorKind, VersionedRecord},
         transport::BrokerPauses,
     },
     base::{
@@ -178,6 +178,26 @@ impl NodePauses {
         self.apply(&record.value.handlers);
         home.changes.iter().for_each(|changes| changes.send_replace(()));
         Ok(())
+    }
+
+    /// Returns the pauses that the service left in its store before it had a broker.
+    pub(crate) async fn left_in(&self, store: &Arc<dyn InboxStore>) -> Result<StoredPauses, StoreError> {
+        match VersionedRecord::<PauseRecord>::load(store, self.scope.clone()).await {
+            Ok(record) if self.home.is_some() => Ok(record.value.handlers),
+            Err(error) if error.kind() != StoreErrorKind::Refused => Err(error),
+            _ => Ok(StoredPauses::new()),
+        }
+    }
+
+    /// Moves those pauses to the broker. Their record is removed, so that the next start does not undo a resume.
+    pub(crate) async fn take_from(&self, store: &Arc<dyn InboxStore>) -> Result<(), StoreError> {
+        let left = self.left_in(store).await?;
+        let add = |pauses: &mut StoredPauses| {
+            pauses.extend(left.clone());
+            !left.is_empty()
+        };
+        self.change(add).await?;
+        store.remove(&self.scope).await
     }
 
     async fn load(&self, home: &BrokerPauses) -> Result<VersionedRecord<PauseRecord>, StoreError> {

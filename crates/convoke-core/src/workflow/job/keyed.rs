@@ -1,6 +1,6 @@
 //! Enqueueing and cancelling with an idempotency key, where one job can have several copies in the broker.
 use std::{
-    sync::LazyLock,
+    sync::{LazyLock, atomic::Ordering},
     time::{Duration, SystemTime},
 };
 
@@ -13,7 +13,7 @@ use crate::{
     BoxError,
     backend::{
         store::{ClaimKey, StoreError, StoredOutcome},
-        transport::{Cancellation, Outgoing, Receipt, TransportError},
+        transport::{Cancellation, Outgoing, Receipt, TransportError, TransportErrorKind},
     },
     base::log_limit::LogLimit,
     runtime::{node::NodeInner, shared::NodeShared},
@@ -89,7 +89,12 @@ impl NodeInner {
     /// Removes a delayed job with all its delayed copies. Returns `false` if there is none, or if another copy is due or has
     /// started.
     pub(crate) async fn cancel_delayed(&self, id: Uuid, deadline: Instant) -> Result<bool, TransportError> {
+        let was_moving = self.is_moving.load(Ordering::SeqCst);
         let job = match self.transport.cancel_copies(id, deadline).await? {
+            Cancellation::Missed if was_moving => {
+                let text = "the job may not have moved from the database to the broker yet";
+                return Err(TransportError::new(TransportErrorKind::Unavailable, text));
+            }
             Cancellation::Missed => return Ok(false),
             Cancellation::Removed(Some(job)) if job.envelope.idempotency_key.is_some() => job,
             Cancellation::Removed(_) => return Ok(true),

@@ -214,6 +214,11 @@ impl Progress {
         self.next != before
     }
 
+    /// Returns `true` if the events came from the in-process bus, which never says where it starts. They ended with it.
+    pub(super) fn is_of_bus(&self) -> bool {
+        self.next.is_none() && self.newest.is_some()
+    }
+
     pub(super) fn resume_point(&mut self) -> Option<ResumePoint> {
         let at = |sequence| Position { epoch: self.epoch, sequence };
         let mark =
