@@ -8,7 +8,10 @@ use std::{
     time::Duration,
 };
 
-use convoke_core::backend::store::{ClaimKey, RoomGauge, StoreError};
+use convoke_core::backend::{
+    store::{ClaimKey, RoomGauge, StoreError},
+    sync,
+};
 use tokio::{
     sync::Mutex,
     time::{Instant, sleep, timeout_at},
@@ -24,7 +27,7 @@ const FULL_PERCENT: u64 = 95;
 const GROUPS_PERCENT: u64 = 88;
 /// A credit is the room that is left, divided by this.
 const CREDIT_SHARES: u64 = 64;
-/// The credit if the server does not say how full the bucket is. Its own limit still applies.
+/// The credit until the server first says how full the bucket is. Its own limit still applies.
 const BLIND_CREDIT: u64 = 256 * 1024;
 /// How long a reading counts for health checks, and for claims that it did not admit.
 const READING_AGE_MAX: Duration = Duration::from_millis(250);
@@ -35,6 +38,8 @@ pub(super) const RECORD_OVERHEAD: usize = 120;
 pub(super) struct ClaimRoom {
     /// Positive only while all claims are admitted.
     credit: AtomicI64,
+    /// The verdict of the last reading. It also holds while the next one is slow.
+    admits: sync::Mutex<Admits>,
     /// Locked during a reading, so that concurrent claims share it.
     reading: Mutex<RoomReading>,
     pub(super) gauge: RoomGauge,
@@ -43,7 +48,8 @@ pub(super) struct ClaimRoom {
 #[derive(Debug, Default)]
 struct RoomReading {
     at: Option<Instant>,
-    admits: Admits,
+    /// The credit of the last reading.
+    granted: Option<u64>,
     sweep: Option<AbortOnDropHandle<()>>,
 }
 
@@ -92,17 +98,20 @@ impl Stores {
         let room = &self.inner.room;
         // Half of the time is left for the call itself, which must not fail for want of a reading.
         let by = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
-        let Ok(mut reading) = timeout_at(by, room.reading.lock()).await else { return Admits::All };
-        let is_spent = reading.admits == Admits::All && !room.has_credit();
+        let Ok(mut reading) = timeout_at(by, room.reading.lock()).await else { return *room.admits.lock() };
+        let before = *room.admits.lock();
+        let is_spent = before == Admits::All && !room.has_credit();
         if is_spent || reading.at.is_none_or(|at| at.elapsed() >= READING_AGE_MAX) {
             let (admits, credit) = match self.inner.claims.usage(by).await {
                 Some(usage) => self.judge(usage, &mut reading, by).await,
-                None => (Admits::All, BLIND_CREDIT),
+                // A busy server is no reason to admit more than before.
+                None => (before, reading.granted.unwrap_or(BLIND_CREDIT)),
             };
+            reading.granted = Some(credit);
             room.credit.store(i64::try_from(credit).unwrap_or(i64::MAX), Ordering::Relaxed);
-            (reading.admits, reading.at) = (admits, Some(Instant::now()));
+            (*room.admits.lock(), reading.at) = (admits, Some(Instant::now()));
         }
-        reading.admits
+        *room.admits.lock()
     }
 
     /// Updates the warning, starts a sweep if one is due, and returns what is admitted, with the credit.

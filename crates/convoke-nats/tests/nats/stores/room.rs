@@ -5,7 +5,7 @@ use std::time::Duration;
 use convoke_core::backend::store::{
     Claim, ClaimHolder, ClaimKey, ClaimStatus, Claimed, IdempotencyStore, StoredOutcome,
 };
-use convoke_nats::{Stores, StoresConfig};
+use convoke_nats::{Auth, Config, Stores, StoresConfig};
 use convoke_testing::{eventually_within, servers::NatsServer};
 use futures_util::future::join_all;
 use uuid::Uuid;
@@ -57,6 +57,29 @@ async fn a_bucket_warns_and_then_rejects_new_keys_while_running_ones_still_compl
     assert!(stores.complete(&key("running"), running, reply(30_000), DAY).await.expect("it has room"));
     assert!(stores.claim(&key("0"), claim(LONG)).await.expect("a known key") == Claimed::Done(reply(8000)));
     assert!(stores.ping().await.expect_err("it is full").to_string().contains("claims_bytes_max"));
+}
+
+#[tokio::test]
+async fn a_full_bucket_stays_closed_while_its_level_cannot_be_read() {
+    let user = r#"authorization { users: [ { user: ann, password: secret, include "ann.conf" } ] }"#;
+    let server = NatsServer::builder().config_text(user).file("ann.conf", "");
+    let Some(server) = server.start_or_skip("a_full_bucket_stays_closed").await else { return };
+    let config =
+        Config::new(server.url()).auth(Auth::UserPassword { user: "ann".into(), password: "secret".into() });
+    let stores = Stores::connect_with(config, StoresConfig::default().claims_bytes_max(1 << 20));
+    let stores = stores.await.expect("the stores connect");
+    let running = own(&stores, &key("running"), LONG).await;
+    for at in 0..5 {
+        let key = key(&at.to_string());
+        let holder = own(&stores, &key, LONG).await;
+        assert!(stores.complete(&key, holder, reply(190_000), DAY).await.expect("it fits"));
+    }
+    assert!(stores.complete(&key("running"), running, reply(60_000), DAY).await.expect("it fits"));
+    stores.claim(&key("new"), claim(LONG)).await.expect_err("it is full");
+    let denied = r#"permissions: { publish: { deny: "$JS.API.STREAM.INFO.>" } }"#;
+    server.reload("ann.conf", denied).expect("it is written");
+    let error = stores.claim(&key("new"), claim(LONG)).await.expect_err("it is still full");
+    assert!(error.to_string().contains("claims_bytes_max"), "{error}");
 }
 
 #[tokio::test]
