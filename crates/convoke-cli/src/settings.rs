@@ -54,7 +54,9 @@ pub fn nats(settings: &Settings) -> convoke_nats::Config {
 #[must_use]
 pub fn confirmed(settings: &Settings, fsync: bool) -> Settings {
     let mut settings = settings.clone();
-    settings.nats.get_or_insert_default().fsync_confirmed |= fsync;
+    if fsync {
+        settings.nats.get_or_insert_default().fsync_confirmed = true;
+    }
     settings.redis.iter_mut().for_each(|redis| redis.fsync_confirmed |= fsync);
     settings
 }
