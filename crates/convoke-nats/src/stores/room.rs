@@ -100,7 +100,12 @@ impl Stores {
         let by = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
         let Ok(mut reading) = timeout_at(by, room.reading.lock()).await else { return *room.admits.lock() };
         let before = *room.admits.lock();
-        let is_spent = before == Admits::All && !room.has_credit();
+        let is_spent = match before {
+            Admits::All => !room.has_credit(),
+            // Its credit starts at zero, so that no group passes, and commands overdraw it.
+            Admits::Commands => Some(room.credit.load(Ordering::Relaxed).unsigned_abs()) >= reading.granted,
+            Admits::Nothing => false,
+        };
         if is_spent || reading.at.is_none_or(|at| at.elapsed() >= READING_AGE_MAX) {
             let (admits, credit) = match self.inner.claims.usage(by).await {
                 Some(usage) => self.judge(usage, &mut reading, by).await,
@@ -108,6 +113,7 @@ impl Stores {
                 None => (before, reading.granted.unwrap_or(BLIND_CREDIT)),
             };
             reading.granted = Some(credit);
+            let credit = if admits == Admits::All { credit } else { 0 };
             room.credit.store(i64::try_from(credit).unwrap_or(i64::MAX), Ordering::Relaxed);
             (*room.admits.lock(), reading.at) = (admits, Some(Instant::now()));
         }
@@ -128,14 +134,15 @@ impl Stores {
         let level = is_nearly_full.then(|| format!("{stream} is {percent}% full{forecast}"));
         let window = sweep.and_then(|sweep| sweep.window(usage.now)).map(RoomGauge::shorter_window);
         gauge.report([level, window], "raise `stores.claims_bytes_max`, or shorten `retention`");
+        let credit = limit.saturating_sub(usage.bytes).div_ceil(CREDIT_SHARES);
         if usage.bytes >= limit {
             (Admits::Nothing, 0)
         } else if percent >= GROUPS_PERCENT
             || is_nearly_full && sweep.is_some_and(|sweep| sweep.is_making_room(usage.now))
         {
-            (Admits::Commands, 0)
+            (Admits::Commands, credit)
         } else {
-            (Admits::All, (limit - usage.bytes).div_ceil(CREDIT_SHARES))
+            (Admits::All, credit)
         }
     }
 }
