@@ -7,6 +7,7 @@ The kill tests pass the migration's connections through a proxy, which kills it 
 of the data goes through a kill at each kind of write. With --soak, the migration is also killed at every single write, on a fresh copy.
 """
 import importlib
+import calendar
 import json
 import re
 import socket
@@ -74,6 +75,13 @@ def rejected(lab: Lab, why: str, *arguments: str) -> None:
     expect("the data after a rejected migration", contents(lab), before)
 
 
+def is_expiring(message: dict[str, Any]) -> bool:
+    """True for a record whose time to live ends within an hour, and for the marker that the server leaves in its place."""
+    ttl = re.search(rb"Nats-TTL: (\d+)s?\r", message.get("hdrs") or b"")
+    stored = calendar.timegm(time.strptime(message["time"][:19], "%Y-%m-%dT%H:%M:%S"))
+    return ttl is not None and stored + int(ttl[1]) < time.time() + 3600
+
+
 def contents(lab: Lab) -> dict[Any, Any]:
     """Everything that the migration may change. The server itself changes the stream of delayed commands."""
     found: dict[Any, Any] = {}
@@ -81,7 +89,8 @@ def contents(lab: Lab) -> dict[Any, Any]:
         for stream in nats.api("STREAM.LIST")["streams"]:
             name = stream["config"]["name"]
             consumers = {consumer["name"]: consumer["config"] for consumer in nats.api(f"CONSUMER.LIST.{name}")["consumers"]}
-            found[name] = stream["config"], consumers, [] if name.endswith("_SCHEDULE") else list(nats.messages(name))
+            messages = [] if name.endswith("_SCHEDULE") else nats.messages(name)
+            found[name] = stream["config"], consumers, [message for message in messages if not is_expiring(message)]
     if "redis" in lab.running:
         ask = partial(redis, lab.port("redis"))
         found |= {key: ask("DUMP", key) for key in ask("KEYS", "*") if not 0 <= ask("TTL", key) < 3600}
