@@ -18,6 +18,7 @@ use convoke::{
         projection::{
             HistoryPage, KeptEvent, ProjectionBatch, ProjectionKey, ProjectionStore, StoredProjection,
         },
+        queue::QueueStore,
         store::{StoreError, StoreErrorKind},
     },
 };
@@ -56,6 +57,10 @@ struct Planted<T: ?Sized> {
 
 #[deny(clippy::missing_trait_methods)]
 impl OutboxStore for Planted<dyn OutboxStore> {
+    /// No fault is planted in the queues, so the bus stays in memory.
+    fn queues(&self) -> Option<Arc<dyn QueueStore>> {
+        None
+    }
     fn slots(&self) -> u16 {
         self.inner.slots()
     }
