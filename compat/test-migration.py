@@ -6,8 +6,8 @@ Usage: test-migration.py [--soak] [TEST..]
 The kill tests pass the migration's connections through a proxy, which kills it as soon as it has sent a write. By default, one copy
 of the data goes through a kill at each kind of write. With --soak, the migration is also killed at every single write, on a fresh copy.
 """
-import importlib
 import calendar
+import importlib
 import json
 import re
 import socket
