@@ -41,7 +41,9 @@ pub use handler::{
 };
 pub use http::StatusCode;
 pub use message::{
-    Command, Event, Invalid, Message, MessageKind, Query, Violation, codec,
+    Command, Event, Invalid, Message, MessageKind, Query, Violation,
+    caller::Caller,
+    codec,
     error::{DeliveryError, Executed, SendError},
     outcome::{Failure, Fault, Handled, Never, OrFault, Outcome, Rejection},
     problem::Problem,

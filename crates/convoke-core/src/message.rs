@@ -1,3 +1,4 @@
+pub(crate) mod caller;
 pub mod codec;
 pub(crate) mod envelope;
 pub(crate) mod error;

@@ -4,7 +4,10 @@ use std::{
     time::Duration,
 };
 
-use crate::base::clock::{millis, unix_ms};
+use crate::{
+    base::clock::{millis, unix_ms},
+    message::caller::CALLER_HEADER,
+};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use uuid::Uuid;
 
@@ -150,6 +153,9 @@ impl Envelope {
         let mut key = unquoted(value).unwrap_or_else(|| value.to_owned());
         if !key.is_empty() && Self::check_key(&key).is_err() {
             key = format!("xxh3-{:032x}", xxhash_rust::xxh3::xxh3_128(key.as_bytes()));
+        }
+        if let Ok(Some(caller)) = self.caller() {
+            key = caller.own_key(key);
         }
         (self.idempotency_key, self.has_key_header) = ((!key.is_empty()).then(|| key.into()), true);
     }
@@ -329,12 +335,18 @@ impl Headers {
         self.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| value)
     }
 
-    /// The headers of these names, which are in lower case.
+    /// Removes the header of this name, which is in lower case.
+    pub(crate) fn remove(&mut self, name: &str) {
+        self.0.retain(|(known, _)| **known != *name);
+    }
+
+    /// The caller's header, and those of these names, which are in lower case.
     pub(crate) fn only(&self, names: &[String]) -> Self {
-        if names.is_empty() {
+        if self.is_empty() {
             return Self::default();
         }
-        Self(self.0.iter().filter(|(known, _)| names.iter().any(|name| **name == **known)).cloned().collect())
+        let is_kept = |known: &str| known == CALLER_HEADER || names.iter().any(|name| name == known);
+        Self(self.0.iter().filter(|(known, _)| is_kept(known)).cloned().collect())
     }
 
     /// All headers, in the order they were added.

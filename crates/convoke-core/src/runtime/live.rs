@@ -96,7 +96,7 @@ impl Mediator {
                 format!("the app streams `{}` with `.live_unkeyed::<..>()`: pass an empty key", E::NAME);
             return Err(DeliveryError::fault(text).into());
         }
-        let tenant = self.required_tenant().map_err(SendError::Invalid)?.map(str::to_owned);
+        let tenant = self.required_tenant().map_err(SendError::Invalid)?;
         let topic = Topic { event: E::NAME, tenant, key: key.to_owned() };
         let mut channels = self.node.live.channels.lock();
         let events = channels.entry(topic.clone()).or_insert_with(|| broadcast::Sender::new(UNREAD_MAX));

@@ -1,3 +1,4 @@
+mod acting;
 mod attempts;
 mod budget;
 mod call;
@@ -25,6 +26,7 @@ use crate::{
     },
 };
 
+use acting::Acting;
 pub(crate) use budget::RetryBudget;
 pub use call::{Call, Replied, Sending};
 pub use enqueue::{Enqueue, Enqueued};
@@ -49,12 +51,12 @@ const TIMEOUT_MAX: std::time::Duration = std::time::Duration::from_hours(24 * 36
 /// # }
 /// ```
 #[doc(alias = "bus", alias = "client", alias = "dispatcher")]
-#[derive(Clone)]
 pub struct Mediator {
     pub(crate) node: Arc<NodeInner>,
     within: Option<WithinHandler>,
     /// The headers that it adds to every message. A later one replaces an earlier one of the same name.
     headers: Option<Arc<[(String, String)]>>,
+    acting: Acting,
 }
 
 /// The handler a mediator was handed to.
@@ -67,7 +69,7 @@ struct WithinHandler {
 
 impl Mediator {
     pub(crate) fn of(node: Arc<NodeInner>) -> Self {
-        Self { node, within: None, headers: None }
+        Self { node, within: None, headers: None, acting: Acting::Unset }
     }
 
     pub(crate) fn within(
@@ -76,7 +78,12 @@ impl Mediator {
         deadline: Instant,
         replay: Option<Replayed>,
     ) -> Self {
-        Self { node, within: Some(WithinHandler { cause, deadline, replay }), headers: None }
+        Self {
+            node,
+            within: Some(WithinHandler { cause, deadline, replay }),
+            headers: None,
+            acting: Acting::Unset,
+        }
     }
 
     /// Returns a mediator that adds a header to every message.
@@ -213,13 +220,14 @@ impl Mediator {
     }
 
     /// The envelope of a message of this mediator.
-    fn envelope(&self, headers: &[(String, String)]) -> Result<Envelope, Invalid> {
-        let plain = || {
-            let mut envelope = Envelope::default();
-            envelope.inject_current(); // that a trace is not sampled is said to other nodes, too
-            envelope
-        };
-        Ok(Envelope::caused_by(self.cause(), headers)?.map_or_else(plain, |envelope| *envelope))
+    fn envelope(&self, headers: &[(String, String)], key: Option<String>) -> Result<Envelope, Invalid> {
+        let mut envelope = Envelope::caused_by(self.cause(), headers)?;
+        if self.may_name_caller() {
+            self.name_caller(&mut envelope)?;
+        }
+        let mut envelope = envelope.map_or_else(Envelope::first, |envelope| *envelope);
+        envelope.set_key(key.map(|key| self.own_key(key)))?;
+        Ok(envelope)
     }
 
     /// The headers that a new message starts with.
@@ -229,14 +237,20 @@ impl Mediator {
     }
 
     /// The tenant that its messages have, or `None` if the app has no tenants.
-    pub(crate) fn required_tenant(&self) -> Result<Option<&str>, Invalid> {
-        self.node.required_tenant(|header| {
-            let mut own = self.headers.as_deref().unwrap_or_default().iter();
-            match own.rfind(|(name, _)| name.eq_ignore_ascii_case(header)) {
-                Some((_, value)) => Some(value.trim()),
-                None => self.cause()?.headers.get(header),
-            }
-        })
+    pub(crate) fn required_tenant(&self) -> Result<Option<String>, Invalid> {
+        let caller = self.own_caller();
+        let of_header = |header: &str| self.own_header(header).or_else(|| self.cause()?.headers.get(header));
+        let tenant = match &caller {
+            Some(caller) => self.tenant_of_caller(caller),
+            None => self.node.required_tenant(of_header),
+        };
+        Ok(tenant?.map(str::to_owned))
+    }
+
+    /// The value that [`with_header`](Self::with_header) gave a header.
+    fn own_header(&self, header: &str) -> Option<&str> {
+        let found = self.headers.as_deref()?.iter().rfind(|(name, _)| name.eq_ignore_ascii_case(header));
+        found.map(|(_, value)| value.trim())
     }
 
     fn cause(&self) -> Option<&MessageCause> {

@@ -29,6 +29,13 @@ pub(crate) struct MessageCause {
 }
 
 impl Envelope {
+    /// The envelope of a message for which [`caused_by`](Self::caused_by) made none.
+    pub(crate) fn first() -> Self {
+        let mut envelope = Self::default();
+        envelope.inject_current(); // that a trace is not sampled is said to other nodes, too
+        envelope
+    }
+
     /// The envelope of a new message. `None` when it has no cause, no sampled trace and no headers.
     pub(crate) fn caused_by(
         cause: Option<&MessageCause>,

@@ -76,7 +76,7 @@ impl Mediator {
 
     /// Like [`job`](Self::job), for tools that have the command's wire name but not its type.
     pub fn job_by_name(&self, command: &str, key: impl Display) -> UntypedJob {
-        UntypedJob { mediator: self.clone(), command: command.to_owned(), key: key.to_string() }
+        UntypedJob { mediator: self.clone(), command: command.to_owned(), key: self.own_key(key.to_string()) }
     }
 }
 
@@ -205,8 +205,14 @@ impl UntypedJob {
     /// Continues a suspended job. If none of its waiters is left, it is already running again and will see the mark.
     async fn wake(&self, message_id: Uuid, job: &JobRecord) -> Result<(), JobError> {
         for wait in &job.waits {
-            let awaited =
-                AwaitedEvents::load(self.node(), &job.service, self.tenant()?, &wait.event, &wait.key).await;
+            let awaited = AwaitedEvents::load(
+                self.node(),
+                &job.service,
+                self.tenant()?.as_deref(),
+                &wait.event,
+                &wait.key,
+            )
+            .await;
             let awaited = awaited.map_err(JobError::of_store)?;
             let Some(waiter) = awaited.value.waiter(wait.waiter_id) else { continue };
             let command = waiter.command(derived_id(message_id, &job.service, "convoke cancel", 0));
@@ -250,7 +256,7 @@ impl UntypedJob {
             return Err(invalid("a wire name must have 1 to 256 letters, digits, `.`, `-` and `_`"));
         }
         let (node, store) = (self.node(), &self.node().stores.idempotency);
-        let key = node.command_claim(&self.command, self.tenant()?, self.key.clone());
+        let key = node.command_claim(&self.command, self.tenant()?.as_deref(), self.key.clone());
         match store.look(&key).await.map_err(JobError::of_store)? {
             ClaimStatus::Unsupported => Err(JobError::new(
                 JobErrorKind::Unsupported,
@@ -263,7 +269,7 @@ impl UntypedJob {
         }
     }
 
-    fn tenant(&self) -> Result<Option<&str>, JobError> {
+    fn tenant(&self) -> Result<Option<String>, JobError> {
         if self.node().is_tick(&self.command) {
             return Ok(None);
         }

@@ -147,7 +147,10 @@ impl<'a, M: Message> Call<'a, M> {
         if limit.is_zero() || outer.is_some_and(|outer| outer <= Instant::now()) {
             return None;
         }
-        let envelope = Envelope::caused_by(self.mediator.cause(), &self.headers).ok()?;
+        let mut envelope = Envelope::caused_by(self.mediator.cause(), &self.headers).ok()?;
+        if self.mediator.may_name_caller() {
+            self.mediator.name_caller(&mut envelope).ok()?;
+        }
         server.node.check_tenant(&server.endpoint.info, envelope.as_deref()).ok()?;
         Some((direct, LocalCall { server, envelope, limit, outer }))
     }
@@ -333,8 +336,7 @@ fn outgoing<M: Message>(
     headers: &[(String, String)],
     key: Option<String>,
 ) -> Result<Outgoing, Invalid> {
-    let mut envelope = mediator.envelope(headers)?;
-    envelope.set_key(key)?;
+    let envelope = mediator.envelope(headers, key)?;
     envelope.id(); // made now, so that repeats carry the same
     Outgoing::of(message, envelope)
 }

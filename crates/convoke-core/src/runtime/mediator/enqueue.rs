@@ -88,10 +88,9 @@ impl<'a, C: Command> Enqueue<'a, C> {
         let too_far = |delay| Invalid::field("delay", format!("a delay of {delay:?} is too long"));
         let due = due.map_err(|delay| SendError::Invalid(too_far(delay)))?;
         let deadline = mediator.deadline(Instant::now(), timeout);
-        let mut envelope = mediator.envelope(&headers).map_err(SendError::Invalid)?;
+        let mut envelope = mediator.envelope(&headers, key).map_err(SendError::Invalid)?;
         mediator.node.required_tenant(|name| envelope.headers.get(name)).map_err(SendError::Invalid)?;
         envelope.source = Some(mediator.node().into());
-        envelope.set_key(key).map_err(SendError::Invalid)?;
         let id = envelope.id();
         let mut command = Outgoing::of(command, envelope).map_err(SendError::Invalid)?;
         let key_use = mediator.node.key_use(&command, due, deadline).await;

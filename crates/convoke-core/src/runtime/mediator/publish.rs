@@ -72,9 +72,8 @@ impl<'a, E: Event> Publish<'a, E> {
             return Err(DeliveryError::fault(replay.may_not("publish")).into());
         }
         let deadline = mediator.deadline(Instant::now(), timeout);
-        let mut envelope = mediator.envelope(&headers).map_err(SendError::Invalid)?;
+        let mut envelope = mediator.envelope(&headers, key).map_err(SendError::Invalid)?;
         envelope.source = Some(mediator.node().into());
-        envelope.set_key(key).map_err(SendError::Invalid)?;
         let mut event = Outgoing::of(event, envelope).map_err(SendError::Invalid)?;
         event.derive_event_id(mediator.node.tenant_header.as_deref());
         let span = MessageSpan::publish(&*mediator.node.transport, event.name, &mut event.envelope);
