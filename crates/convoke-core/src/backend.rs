@@ -24,4 +24,7 @@ pub mod transport;
 pub use crate::base::{address, backoff, duration, size, sync, telemetry, text};
 // For Convoke's own backends. Not part of the API.
 #[doc(hidden)]
-pub use crate::base::recent_problems::{RecentProblems, Shown};
+pub use crate::base::{
+    recent_problems::{RecentProblems, Shown},
+    redact,
+};

@@ -5,6 +5,7 @@ pub(crate) mod clock;
 pub mod duration;
 pub(crate) mod log_limit;
 pub(crate) mod recent_problems;
+pub mod redact;
 pub(crate) mod sharded;
 pub mod size;
 pub mod sync;

@@ -22,7 +22,7 @@ use crate::{
         transport::Incoming,
     },
     message::{outcome::Fault, payload::MessageBody},
-    runtime::{about_message::AboutMessage, dispatch::EndpointServer, outbox::CommitError},
+    runtime::{dispatch::EndpointServer, outbox::CommitError},
 };
 
 pub(crate) use conflicts::Conflicts;
@@ -128,10 +128,8 @@ impl<'a> ClaimedMessage<'a> {
             metrics.leases_lost.add(1);
         }
         let Some(attempts) = node.outage_lines.lost_leases.count() else { return };
-        let Incoming { name, envelope, .. } = self.incoming;
-        let (node, handler) = (&*node.identity.node, &*endpoint.info.title);
-        AboutMessage { node, name, handler, id: envelope.id(), envelope: Some(envelope) }
-            .log(|| warn!(attempts, "an attempt lost its claim; claiming the message again"));
+        let line = || warn!(attempts, "an attempt lost its claim; claiming the message again");
+        node.log_about(self.incoming, &endpoint.info.title, line);
     }
 }
 

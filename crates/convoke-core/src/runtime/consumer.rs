@@ -272,7 +272,7 @@ impl ConsumerHandlers {
     }
 
     async fn settle_unreadable(&self, arrived: &ArrivedMessage, failed: DeliveryError) -> Settled {
-        arrived.log(&self.node.identity.node, "", || error!(error = %failed, "failed to decode a message"));
+        self.node.log_about(&arrived.incoming, "", || error!(error = %failed, "failed to decode a message"));
         let servers = self.handlers.get(&*arrived.incoming.name).into_iter().flatten();
         for server in servers.filter(|server| arrived.is_for(&server.endpoint.info.title)) {
             self.policy.report(server, arrived, self.policy.final_fate(), &failed);

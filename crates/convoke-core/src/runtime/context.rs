@@ -1,5 +1,6 @@
 mod carried;
 mod deadline;
+mod logging;
 mod mistakes;
 mod repeats;
 mod span;
@@ -29,7 +30,6 @@ use crate::{
     base::sync::Mutex,
     message::{Command, Event, MessageKind, envelope::Envelope},
     runtime::{
-        about_message::AboutMessage,
         dispatch::{EndpointServer, HandlerEndpoint},
         limits::ExclusiveKey,
         mediator::Mediator,
@@ -41,6 +41,7 @@ use crate::{
 };
 pub(crate) use carried::CarriedEnvelope;
 pub(crate) use deadline::RunDeadline;
+pub(crate) use logging::HandlerPanic;
 pub(crate) use mistakes::MistakeLines;
 pub use staged::StagedMessage;
 pub(crate) use staged::derived_id;
@@ -53,6 +54,8 @@ pub(crate) use staged::derived_id;
 pub struct Context {
     pub(crate) at: EndpointServer,
     id: OnceLock<Uuid>, // made on first use: a local call that never asks pays nothing
+    /// The message's key, if logs or traces show it.
+    key: OnceLock<Box<str>>,
     pub(crate) carried: CarriedEnvelope,
     pub(crate) until: RunDeadline,
     attempt: AtomicU32,
@@ -85,6 +88,7 @@ impl Context {
         Self {
             at,
             id: OnceLock::new(),
+            key: OnceLock::new(),
             carried: carried.into(),
             until,
             attempt: AtomicU32::new(0),
@@ -434,12 +438,6 @@ impl Context {
     /// The wire name of the first staged message.
     pub(crate) fn first_staged(&self) -> Option<&'static str> {
         self.staged.get()?.lock().messages.first().map(|item| item.message.name)
-    }
-
-    /// Writes a line about this message outside its handler's run.
-    pub(crate) fn log(&self, line: impl FnOnce()) {
-        let (node, name, handler) = (self.node(), self.name(), self.handler());
-        AboutMessage { node, name, handler, id: self.id(), envelope: self.envelope() }.log(line);
     }
 
     pub(crate) fn node_inner(&self) -> &NodeInner {

@@ -82,7 +82,7 @@ impl DeadLetterWriter {
                 if error.kind() == TransportErrorKind::NoRoom && !self.policy.is_job =>
             {
                 let sequence = arrived.incoming.position.map(|position| position.sequence);
-                arrived.log(node, handler, || {
+                self.node.log_about(&arrived.incoming, handler, || {
                     error!(sequence, %error, "failed to dead-letter an unreadable event; skipping it");
                 });
                 self.node.failing.rejected(format!("unreadable events are skipped: {error}"));
@@ -95,7 +95,7 @@ impl DeadLetterWriter {
         };
         self.node.failing.dead_lettered(handler, &arrived.shown());
         let error = joined(&letter.errors);
-        arrived.log(node, handler, || {
+        self.node.log_about(&arrived.incoming, handler, || {
             error!(attempts, error, "a message was dead-lettered: see `convoke dead show {number}`");
         });
         metrics::count_dead_letter(node, &arrived.incoming.name, handler);

@@ -11,7 +11,6 @@ use crate::{
     },
     message::payload::MessageBody,
     runtime::{
-        about_message::AboutMessage,
         dispatch::{EndpointServer, HandlerEndpoint},
         metrics::Repeat,
     },
@@ -108,12 +107,6 @@ impl ArrivedMessage {
         self.replay.as_ref().map_or(Duration::ZERO, |replay| replay.keep)
     }
 
-    /// Writes a log line about the message on this node. `handler` is empty if it reached none.
-    pub(super) fn log(&self, node: &str, handler: &str, line: impl FnOnce()) {
-        let Incoming { name, envelope, .. } = &*self.incoming;
-        AboutMessage { node, name, handler, id: envelope.id(), envelope: Some(envelope) }.log(line);
-    }
-
     /// The message's name and ID, for health reports.
     pub(super) fn shown(&self) -> String {
         format!("`{}` {}", self.incoming.name, self.incoming.envelope.id())
@@ -156,7 +149,7 @@ impl HandlerWork {
 
     /// Writes a log line about the message and this handler.
     pub(super) fn log(&self, line: impl FnOnce()) {
-        self.arrived.log(&self.server.node.identity.node, self.title(), line);
+        self.server.node.log_about(&self.arrived.incoming, self.title(), line);
     }
 
     /// The handler's name.

@@ -58,7 +58,9 @@ impl super::Context {
                 KeyValue::new(names::NODE, self.node().to_owned()),
                 KeyValue::new(names::ATTEMPT, i64::from(self.attempt()) + 1),
             ];
-            always.into_iter().chain(group).collect()
+            let key = self.key.get().map(|key| KeyValue::new(names::KEY, key.to_string()));
+            let tenant = self.tenant_if_any().map(|tenant| KeyValue::new(names::TENANT, tenant.to_owned()));
+            always.into_iter().chain(group).chain(key).chain(tenant).collect()
         });
         Some(span)
     }

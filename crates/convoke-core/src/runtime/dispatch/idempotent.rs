@@ -5,7 +5,7 @@ use std::sync::{
 };
 
 use tokio::time::Instant;
-use tracing::warn;
+use tracing::{error, warn};
 
 use super::serve::{EndpointServer, SharedEndpoint, answered};
 use crate::{
@@ -78,7 +78,11 @@ impl SentCommand<'_> {
             ClaimEnd::KeyReused => Err(DeliveryError::KeyReused),
             ClaimEnd::Interrupted => Err(DeliveryError::InProgress),
             ClaimEnd::StoreFailed(error) => Box::pin(self.serve_without_store(&error)).await,
-            ClaimEnd::Unrecorded { fault, .. } => Err(DeliveryError::Faulted(fault)),
+            ClaimEnd::Unrecorded { fault, .. } => {
+                let line = || error!(error = %fault, "failed to store a command's outcome");
+                node.log_about(incoming, &endpoint.info.title, line);
+                Err(DeliveryError::Faulted(fault))
+            }
         }
     }
 
@@ -95,7 +99,9 @@ impl SentCommand<'_> {
             let witness = claim.witness(&cx);
             let delivered = claim.guard(self.server.run(self.body.clone(), cx.clone())).await?;
             drop(witness);
-            match delivered.and_then(|answer| Ok((endpoint.stored_outcome(&answer)?, answer))) {
+            let stored =
+                |answer: &Answer| endpoint.stored_outcome(answer).map_err(|failed| cx.logged(failed));
+            match delivered.and_then(|answer| Ok((stored(&answer)?, answer))) {
                 Ok((outcome, answer)) => {
                     claim.commit(&outcome, node.config.retention, &cx.take_staged()).await?;
                     cx.forget_steps().await;

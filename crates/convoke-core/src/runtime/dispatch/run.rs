@@ -23,7 +23,12 @@ use crate::{
         error::{DeliveryError, Executed},
         outcome::Failure,
     },
-    runtime::{context::Context, dispatch::HandlerEndpoint, node::NodeInner, staging::StagedMessages},
+    runtime::{
+        context::{Context, HandlerPanic},
+        dispatch::HandlerEndpoint,
+        node::NodeInner,
+        staging::StagedMessages,
+    },
 };
 
 /// Runs until the handler ends or its deadline passes. A panic becomes a fault. The timer is made only when the future is not
@@ -52,7 +57,7 @@ async fn bounded<F: Future>(cx: &Context, mut run: Pin<&mut F>) -> Result<F::Out
 fn panicked(cx: &Context, panic: &(dyn Any + Send)) -> DeliveryError {
     let text = panic_text(panic);
     cx.log(|| warn!(error = text, "a handler panicked"));
-    DeliveryError::fault(text)
+    DeliveryError::fault(HandlerPanic(text))
 }
 
 /// What metrics and traces record of a finished run.
@@ -106,13 +111,7 @@ pub(crate) async fn run_once<F>(cx: &Context, run: Pin<&mut F>) -> Result<F::Out
 where
     F: Future<Output: RunEnd>,
 {
-    let lines = tracing::info_span!(
-        "handle",
-        node = cx.node(),
-        message = cx.name(),
-        handler = cx.handler(),
-        id = %cx.id(),
-    );
+    let lines = cx.handler_span();
     let span = cx.begin_run();
     let HandlerEndpoint { counters, metrics, .. } = cx.endpoint();
     let is_measured = counters.begin();
@@ -184,10 +183,11 @@ impl HandlerEndpoint {
     /// Runs the behaviours and the handler once. Holds a permit while it does.
     pub(crate) async fn run(&self, node: &NodeInner, delivery: Delivery) -> Delivered {
         let cx = delivery.cx.clone();
+        cx.note_key(&*delivery.body);
         let delivered = self.run_admitted(node, delivery).await;
         // Its writes may hold a transaction open, which others wait for.
         delivered.map_err(|failed| {
-            cx.take_staged().discard(failed, cx.is_stored().then(|| &*node.stores.idempotency))
+            cx.logged(cx.take_staged().discard(failed, cx.is_stored().then(|| &*node.stores.idempotency)))
         })
     }
 

@@ -163,16 +163,19 @@ pub(crate) fn direct<M: Message, S: 'static, H: Handler<M, S>>(
             }
         };
         message.validate().map_err(SendError::Invalid)?;
+        cx.note_key(&message);
         cx.begin();
         let run = pin!(handler.handle(message, &cx));
         let ended = match run_once(&cx, run).await {
             Ok(Ok(reply)) => Ok(reply),
             Ok(Err(Failure::Rejected(error))) => Err(SendError::Rejected(error)),
-            Ok(Err(Failure::Faulted(fault))) => return Err(DeliveryError::Faulted(cx.explain(fault)).into()),
-            Err(failed) => return Err(failed.into()),
+            Ok(Err(Failure::Faulted(fault))) => {
+                return Err(cx.logged(DeliveryError::Faulted(cx.explain(fault))).into());
+            }
+            Err(failed) => return Err(cx.logged(failed).into()),
         };
         if cx.has_staged() {
-            Box::pin(endpoint.release(&cx, ended.is_err())).await.map_err(SendError::from)?;
+            Box::pin(endpoint.release(&cx, ended.is_err())).await.map_err(|failed| cx.logged(failed))?;
         }
         ended
     })
@@ -223,7 +226,10 @@ fn read<T: Serialize + DeserializeOwned + Send + Sync + 'static>(
         },
         other => other,
     };
-    let unreadable = |error| DeliveryError::fault(format!("failed to decode the reply: {error}"));
+    let unreadable = |error: CodecError| {
+        tracing::error!(reply = std::any::type_name::<T>(), %error, "failed to decode a reply");
+        DeliveryError::fault(format!("failed to decode the reply: {error}"))
+    };
     let (codec, bytes) = payload.encoded(Codec::default()).map_err(unreadable)?;
     codec.decode(&bytes, limits).map_err(unreadable)
 }
