@@ -1,5 +1,9 @@
 //! Access to a service's Postgres or SQLite stores.
-use std::{sync::Arc, time::Duration};
+use std::{
+    io::{Write as _, stderr},
+    sync::Arc,
+    time::Duration,
+};
 
 use convoke_core::{
     Profile,
@@ -33,6 +37,28 @@ impl DatabaseFlag {
             [self.database.clone(), std::env::var("DATABASE_URL").ok(), settings.database.url.clone()];
         given.into_iter().flatten().find(|url| !url.is_empty())
     }
+}
+
+/// Returns the URL of the database that holds a service's stores. If Redis is configured too, the variables do not say which
+/// of them the service uses, so the database must have a record of the service.
+pub(crate) async fn holding_stores(
+    flag: &DatabaseFlag,
+    settings: &Settings,
+    service: &str,
+) -> Option<String> {
+    let url = flag.or_configured(settings)?;
+    if flag.database.is_some() || settings.redis.is_none() {
+        return Some(url);
+    }
+    let problem = match pairings(&url, &settings.namespace).await {
+        Ok(paired) if paired.iter().any(|(known, _)| known == service) => return Some(url),
+        Ok(_) => "has no record of",
+        Err(_) => "could not be searched for",
+    };
+    let note =
+        format!("reading Redis, because the database {problem} {service}; to read it anyway, set --database");
+    drop(writeln!(stderr(), "{note}")); // nobody may be reading
+    None
 }
 
 /// Reads which kind of database a URL names.

@@ -57,7 +57,14 @@ pub async fn examine(settings: &Settings, database: &DatabaseFlag) -> Result<Doc
         }
     };
     let standalone = standalone::database_without_nats(settings, database).await;
-    let url = standalone.as_ref().or(database.database.as_ref()).or(settings.database.url.as_ref());
+    let mut url = database.or_configured(settings);
+    // A service may use `DATABASE_URL` for a database that holds none of Convoke's tables.
+    if let (None, None, Some(variable)) = (&database.database, &settings.database.url, &url)
+        && database::pairings(variable, &settings.namespace).await.unwrap_or_default().is_empty()
+    {
+        url = None;
+    }
+    let url = url.as_ref();
     let sql = async {
         match url {
             Some(url) => found("database", database::check(url, settings.profile).await),
@@ -79,7 +86,6 @@ pub async fn examine(settings: &Settings, database: &DatabaseFlag) -> Result<Doc
     }
     findings.extend(redis?);
     findings.extend(sql?);
-    // A service may use this variable for a database that holds none of Convoke's tables.
     if url.is_none() && std::env::var_os("DATABASE_URL").is_some_and(|url| !url.is_empty()) {
         let unchecked = Finding::warning("database", "`DATABASE_URL` is set, and was not checked");
         findings.push(unchecked.remedy("if the nodes use it as their store, pass it with --database"));

@@ -76,8 +76,7 @@ impl ServiceOutbox {
     /// # Errors
     /// Returns an error if no database or Redis is configured, or if the store is unreachable or unsupported.
     pub async fn open(settings: &Settings, of: &OutboxFlags) -> Result<Self, CommandFailure> {
-        let configured = of.database.or_configured(settings).filter(|_| settings.redis.is_none());
-        if let Some(url) = of.database.database.clone().or(configured) {
+        if let Some(url) = database::holding_stores(&of.database, settings, &of.service).await {
             let admin = database::outbox(&url, &settings.namespace, &of.service).await?;
             return Ok(Self { admin });
         }

@@ -91,9 +91,7 @@ fn age(projection: &ProjectionStatus) -> Duration {
 }
 
 async fn open(of: &ProjectionFlags, settings: &Settings) -> Result<ProjectionAdmin, CommandFailure> {
-    let given =
-        [of.database.database.clone(), std::env::var("DATABASE_URL").ok(), settings.database.url.clone()];
-    let url = given.into_iter().flatten().find(|url| !url.is_empty()).ok_or_else(|| {
+    let url = of.database.or_configured(settings).ok_or_else(|| {
         CommandFailure::usage("no database was given: set --database, CONVOKE_DATABASE or DATABASE_URL")
     })?;
     Ok(ProjectionAdmin::new(database::projections(&url).await?, &settings.namespace, &of.service))

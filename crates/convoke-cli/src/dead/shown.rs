@@ -124,7 +124,20 @@ fn time(at: Timestamp) -> String {
 }
 
 fn handler(shown: &ShownLetter) -> &str {
-    if shown.handler.is_empty() { "no handler" } else { &shown.handler }
+    match &*shown.handler {
+        "" if shown.errors.first().is_some_and(|error| error.starts_with("undecodable")) => "decoding",
+        "" => "no handler",
+        handler => handler,
+    }
+}
+
+/// The error with its causes. An error that already ends with its cause is not repeated.
+fn error_chain(errors: &[String]) -> String {
+    let chain = errors.iter().cloned().reduce(|chain, cause| match chain.ends_with(&cause) {
+        true => chain,
+        false => format!("{chain}: {cause}"),
+    });
+    chain.unwrap_or_else(|| "no error was recorded".to_owned())
 }
 
 impl fmt::Display for ShownPage {
@@ -136,7 +149,7 @@ impl fmt::Display for ShownPage {
             let (number, at, name) = (one.number, time(one.dead_lettered_at), &one.name);
             let line = format!("{at}  {name}  {} of {} on {}", handler(one), one.service, one.node);
             writeln!(f, "{number:>8}  {}", wrapped(&line, MARGIN, WIDTH))?;
-            let error = one.errors.first().map_or("no error was recorded", String::as_str);
+            let error = error_chain(&one.errors);
             let attempts =
                 if one.attempts == 1 { "1 attempt" } else { &format!("{} attempts", one.attempts) };
             let replays =
