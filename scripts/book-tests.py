@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks that every guarantee in docs/guarantees.md cites a test that CI runs, and that every cited test exists.
+"""Checks that every guarantee in maintainers/guarantee-tests.md cites a test that CI runs, and that every cited test exists.
 
 It also finds tests in a target that has `test = false`, which nothing would run. Compiles nothing.
 """
@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-PAGE = "docs/guarantees.md"
+PAGE = "maintainers/guarantee-tests.md"
 RUNNER = ".config/nextest.toml"
 SOURCES = ("crates", "examples", "macros")
 
