@@ -4,7 +4,7 @@ impl App {
     /// Separates tenants by this message header.
     ///
     /// - A command or query without the header is rejected as [`Invalid`](crate::Invalid). A tenant has 1 to 64
-    ///   letters, digits, `-`, `_` or `.`.
+    ///   letters, digits, `-`, `_` or `.`. In edition 2027, so is an event that this service publishes.
     /// - The header is [carried](Self::carry) to every message that a handler causes.
     /// - Each tenant has separate idempotency keys, jobs, waits, `exclusive` keys and ordering keys.
     ///

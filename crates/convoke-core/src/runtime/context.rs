@@ -450,7 +450,7 @@ impl Context {
 
     /// Why nothing of what was staged may leave, and the run is a fault.
     pub(crate) fn staging_problem(&self) -> Option<String> {
-        if self.has_staged() { self.staged().problem.take() } else { None }
+        if self.has_staged() { self.at.node.problem_of(&mut self.staged()) } else { None }
     }
 
     fn staged(&self) -> MutexGuard<'_, StagedMessages> {

@@ -3,7 +3,9 @@ mod attempts;
 mod budget;
 mod call;
 mod enqueue;
+mod own_dead_letters;
 mod publish;
+mod viewer;
 
 use std::{fmt, sync::Arc};
 
@@ -30,6 +32,7 @@ use acting::Acting;
 pub(crate) use budget::RetryBudget;
 pub use call::{Call, Replied, Sending};
 pub use enqueue::{Enqueue, Enqueued};
+use own_dead_letters::OwnDeadLetters;
 pub use publish::Publish;
 
 /// The time that a call may take when it wants more than a clock can tell.
@@ -88,8 +91,8 @@ impl Mediator {
 
     /// Returns a mediator that adds a header to every message.
     ///
-    /// If it is the [tenant header](crate::App::tenant), the mediator also finds only that tenant's [jobs](Self::job)
-    /// and [live events](Self::live). An invalid header makes each call fail as `Invalid`.
+    /// If it is the [tenant header](crate::App::tenant), the mediator also finds only that tenant's [jobs](Self::job),
+    /// [dead letters](Self::dead_letters) and [live events](Self::live). An invalid header makes each call fail as `Invalid`.
     ///
     /// ```no_run
     /// # use convoke_core::{BoxError, Command, Mediator};
@@ -202,8 +205,11 @@ impl Mediator {
 
     /// Returns a handle for listing, replaying and dropping this namespace's dead letters, or `None` if the
     /// transport does not support that.
+    ///
+    /// A mediator with a tenant or a caller finds only their dead letters, so a page can be empty without being the last.
     pub fn dead_letters(&self) -> Option<Arc<dyn DeadLetters>> {
-        self.node.transport.dead_letters()
+        let (all, viewer) = (self.node.transport.dead_letters()?, self.viewer());
+        Some(if viewer.is_operator() { all } else { Arc::new(OwnDeadLetters { all, viewer }) })
     }
 
     /// Handles a request that a follower forwarded to this node. The receiving side of a

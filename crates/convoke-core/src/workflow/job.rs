@@ -270,7 +270,7 @@ impl UntypedJob {
     }
 
     fn tenant(&self) -> Result<Option<String>, JobError> {
-        if self.node().is_tick(&self.command) {
+        if self.node().is_tick(&self.command) && self.mediator.viewer().is_operator() {
             return Ok(None);
         }
         self.mediator.required_tenant().map_err(|invalid| {

@@ -220,7 +220,7 @@ async fn fence_first_commit(cx: &Context) -> Result<(), Fault> {
 
 async fn commit(step: &RunningStep<'_>, stored: StoredStep, mut staged: StagedMessages) -> Result<(), Fault> {
     let (cx, node) = (step.cx, step.cx.node_inner());
-    if let Some(problem) = staged.problem.take() {
+    if let Some(problem) = node.problem_of(&mut staged) {
         return Err(Fault::new(NoAnswer { step: step.name.to_owned(), source: problem.into() }));
     }
     if node.relay.is_none() || !cx.may_run_again() {

@@ -23,6 +23,9 @@ pub(crate) const KEEPER: &str = "history:";
 /// The name of a row in the history, which records that a forgotten projection had followed a broker's stream. No event has it.
 pub(crate) const BROKER_MARK: &str = "@broker";
 
+/// The most skipped events that a record remembers. It is written with every batch.
+const SKIPS_MAX: usize = 64;
+
 /// A position that can be compared and stored. The default comes before every event.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Place {
@@ -47,6 +50,9 @@ pub(crate) struct ProjectionRecord {
     pub(crate) end: u64,
     pub(crate) applied: u64,
     pub(crate) skipped: u64,
+    /// The latest events that were skipped, for the projection's other versions. See [`Obstacle::event`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    skips: Vec<(Place, String)>,
     pub(crate) has_caught_up: bool,
     /// When the oldest event that waits was stored.
     pub(crate) behind_since: Option<u64>,
@@ -71,6 +77,14 @@ pub(crate) struct Obstacle {
     pub(crate) skip_to: Place,
     /// True if events are missing, and false if one event failed.
     pub(crate) is_gap: bool,
+}
+
+impl Obstacle {
+    /// Identifies the event that failed. A restored stream reuses positions, but the start of the problem has the event's ID.
+    fn event(&self) -> Option<(Place, String)> {
+        let (event, _cause) = self.problem.split_once(": ").filter(|_| !self.is_gap)?;
+        Some((self.skip_to, event.to_owned()))
+    }
 }
 
 impl ProjectionRecord {
@@ -114,6 +128,17 @@ impl ProjectionRecord {
             (0, ..) => None,
             (gaps, ..) => Some(format!("it has {}", counted_gaps(gaps))),
         }
+    }
+
+    /// Moves past an obstacle, and allows the other versions to do the same.
+    pub(crate) fn skip(&mut self, obstacle: &Obstacle) {
+        self.skips.extend(obstacle.event());
+        self.skips.drain(..self.skips.len().saturating_sub(SKIPS_MAX));
+        self.pass(obstacle);
+    }
+
+    pub(crate) fn has_skipped(&self, obstacle: &Obstacle) -> bool {
+        obstacle.event().is_some_and(|event| self.skips.contains(&event))
     }
 
     /// Moves past an obstacle.

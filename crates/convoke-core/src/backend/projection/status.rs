@@ -24,6 +24,8 @@ const BROKER_MARK_ID: Uuid = Uuid::from_u128(0x5c0e_7d41_93ab_4f26_8b17_e2a4_60d
 pub struct ProjectionAdmin {
     store: Arc<dyn ProjectionStore>,
     scope: String,
+    /// The error with which every call fails, if its user is no operator.
+    allowed: Result<(), String>,
 }
 
 /// The state of a projection, as its last writer recorded it.
@@ -98,7 +100,11 @@ impl ProjectionStatus {
 impl ProjectionAdmin {
     /// Creates a handle for the projections of this service.
     pub fn new(store: Arc<dyn ProjectionStore>, namespace: &str, service: &str) -> Self {
-        Self { store, scope: format!("{namespace}:{service}") }
+        Self { store, scope: format!("{namespace}:{service}"), allowed: Ok(()) }
+    }
+
+    pub(crate) fn allowed(self, allowed: Result<(), String>) -> Self {
+        Self { allowed, ..self }
     }
 
     /// Returns all projections by name, including versions that no node runs any more.
@@ -106,6 +112,7 @@ impl ProjectionAdmin {
     /// # Errors
     /// Returns an error if the store does not respond, or a record is unreadable.
     pub async fn list(&self) -> Result<Vec<ProjectionStatus>, StoreError> {
+        self.allowed.clone().map_err(StoreError::refused)?;
         let stored = self.store.list(&self.scope).await?;
         stored
             .iter()
@@ -115,7 +122,8 @@ impl ProjectionAdmin {
 
     /// Moves a stopped projection past the event or gap that stopped it, and returns the error that it had.
     ///
-    /// Returns `None`, and changes nothing, if the projection has not stopped.
+    /// Other versions of the projection, whose names differ only in a suffix such as `.v2`, then skip the event too if they
+    /// fail to apply it. Returns `None`, and changes nothing, if the projection has not stopped.
     ///
     /// # Errors
     /// Returns `Refused` if there is no such projection, and `Unavailable` if the store does not respond.
@@ -125,7 +133,7 @@ impl ProjectionAdmin {
             // A retry must not skip a later event than the first try saw.
             let is_same = *target.get_or_insert(record.position) == record.position;
             let obstacle = record.obstacle.take().filter(|_| is_same)?;
-            record.pass(&obstacle);
+            record.skip(&obstacle);
             Some(obstacle.problem)
         })
         .await
@@ -154,6 +162,7 @@ impl ProjectionAdmin {
         name: &str,
         mut change: impl FnMut(&mut ProjectionRecord) -> Option<String>,
     ) -> Result<Option<String>, StoreError> {
+        self.allowed.clone().map_err(StoreError::refused)?;
         let key = ProjectionKey::new(&self.scope, name);
         for _ in 0..CHANGE_TRIES {
             let Some(stored) = self.store.load(&key).await? else {
@@ -177,6 +186,7 @@ impl ProjectionAdmin {
     /// # Errors
     /// Returns an error if the store does not respond, or if a newer release wrote the record.
     pub async fn forget(&self, name: &str) -> Result<bool, StoreError> {
+        self.allowed.clone().map_err(StoreError::refused)?;
         let key = ProjectionKey::new(&self.scope, name);
         let stored = self.store.load(&key).await?;
         stored.as_ref().map(ProjectionRecord::check_format).transpose()?;

@@ -75,6 +75,7 @@ impl<'a, E: Event> Publish<'a, E> {
         let mut envelope = mediator.envelope(&headers, key).map_err(SendError::Invalid)?;
         envelope.source = Some(mediator.node().into());
         let mut event = Outgoing::of(event, envelope).map_err(SendError::Invalid)?;
+        mediator.node.check_event_tenant(&event).map_err(SendError::Invalid)?;
         event.derive_event_id(mediator.node.tenant_header.as_deref());
         let span = MessageSpan::publish(&*mediator.node.transport, event.name, &mut event.envelope);
         let storing = mediator.node.transport.publish(event, deadline);

@@ -92,6 +92,11 @@ impl Projections {
         self.iter().find(|projection| projection.name() == name)
     }
 
+    /// Returns `true` if one of the app's projections handles this event.
+    pub(crate) fn apply(&self, event: &str) -> bool {
+        self.iter().any(|one| matches!(&one.sink, Sink::Handlers(handlers) if handlers.contains_key(event)))
+    }
+
     pub(crate) fn is_being_built(&self, name: &str) -> bool {
         self.get(name).is_some_and(|projection| !projection.has_caught_up())
     }
@@ -136,9 +141,12 @@ impl Projections {
 
 impl Mediator {
     /// Returns a handle for listing and repairing the service's projections, or `None` if its stores support none.
+    ///
+    /// All tenants share a projection, so each call of the handle is `Refused` if the mediator has a tenant or a caller.
     pub fn projections(&self) -> Option<ProjectionAdmin> {
         let (store, identity) = (self.node.stores.outbox.as_ref()?.projections()?, &self.node.identity);
-        Some(ProjectionAdmin::new(store, &identity.namespace, &identity.service))
+        let admin = ProjectionAdmin::new(store, &identity.namespace, &identity.service);
+        Some(admin.allowed(self.viewer().check_operator("list or repair projections")))
     }
 
     /// Waits until each of this node's projections has every event that was committed before the call. It is meant for

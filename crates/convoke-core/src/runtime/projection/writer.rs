@@ -7,7 +7,7 @@ use std::{
 };
 
 use tokio::time::Instant;
-use tracing::{error, info};
+use tracing::{error, info, warn};
 use uuid::Uuid;
 
 use super::{
@@ -107,7 +107,11 @@ impl<'a> Writer<'a> {
                 Ok(backoff) => return Ok(backoff),
                 Err(Halt::Outage(error)) => return Err(error.into()),
                 Err(Halt::Obstacle(obstacle)) => match self.projection.sink {
-                    Sink::Handlers(_) => return Ok(self.stop_at(&obstacle).await?),
+                    Sink::Handlers(_) => {
+                        if !self.follow_skip(&obstacle).await? {
+                            return Ok(self.stop_at(&obstacle).await?);
+                        }
+                    }
                     Sink::History(_) => self.pass(&obstacle).await?,
                 },
             }
@@ -147,6 +151,27 @@ impl<'a> Writer<'a> {
                 }
             }
         }
+    }
+
+    /// Skips an event that another version of the projection has skipped. Returns `false` if none has.
+    async fn follow_skip(&mut self, obstacle: &Obstacle) -> Result<bool, StoreError> {
+        let Projection { store, key, .. } = self.projection;
+        let Some(other) = store.list(&key.scope).await?.into_iter().find(|other| {
+            unversioned(&other.name) == unversioned(&key.name)
+                && ProjectionRecord::decode(other).is_ok_and(|record| record.has_skipped(obstacle))
+        }) else {
+            return Ok(false);
+        };
+        let mut record = self.record.clone();
+        record.skip(obstacle);
+        self.save(record, Some(self.version)).await?;
+        warn!(
+            projection = key.name,
+            version = other.name,
+            error = obstacle.problem,
+            "a projection has skipped an event, as another version did"
+        );
+        Ok(true)
     }
 
     /// Records an obstacle, and returns the time until the retry.
@@ -333,6 +358,11 @@ impl<'a> Writer<'a> {
         }
         Ok(())
     }
+}
+
+/// Turns `balances.v2` into `balances`.
+fn unversioned(name: &str) -> &str {
+    name.trim_end_matches(|letter: char| letter.is_ascii_digit()).strip_suffix(".v").unwrap_or(name)
 }
 
 fn rows_of(history: &HistoryWriter, name: &'static str, events: &[FedEvent]) -> Result<Vec<KeptEvent>, Halt> {

@@ -27,7 +27,8 @@ use crate::{
 ///
 /// It is meant for tools. In application code, [`Mediator::job`] and [`Mediator::enqueue`] are typed.
 ///
-/// In an app with [tenants](crate::App::tenant), it sees the jobs of all tenants, and writes a key as `TENANT/KEY`.
+/// In an app with [tenants](crate::App::tenant), it writes a key as `TENANT/KEY`. If the mediator has a tenant or a caller,
+/// all other jobs are unknown, and running a schedule is `Forbidden`.
 #[derive(Debug, Clone)]
 pub struct JobAdmin {
     mediator: Mediator,
@@ -74,6 +75,7 @@ impl JobAdmin {
     /// # Errors
     /// Returns an error if this node has no such schedule, or the broker does not confirm the tick.
     pub async fn run_schedule(&self, handler: &str, id: Uuid) -> Result<&'static str, JobAdminError> {
+        self.mediator.viewer().check_operator("run a schedule").map_err(JobAdminError::forbidden)?;
         let all = self.mediator.node.endpoints.values().map(|endpoint| &endpoint.info);
         let scheduled: Vec<_> = all.filter(|info| info.options.schedule.is_some()).collect();
         let Some(name) = scheduled.iter().find(|info| info.title == handler).map(|info| info.name) else {
@@ -150,11 +152,15 @@ impl JobAdmin {
         let Some(header) = node.tenant_header.as_deref().filter(|_| !node.is_tick(command)) else {
             return Ok(self.mediator.job_by_name(command, key));
         };
-        let Some((tenant, key)) = key.split_once(TENANT_END) else {
+        let Some((tenant, own_key)) = key.split_once(TENANT_END) else {
             let text = format!("the service has tenants: write the key as `TENANT{TENANT_END}{key}`");
             return Err(JobAdminError::new(JobAdminErrorKind::Invalid, text));
         };
-        Ok(self.mediator.with_header(header, tenant).job_by_name(command, key))
+        let is_own = || self.mediator.required_tenant().is_ok_and(|own| own.as_deref() == Some(tenant));
+        if !self.mediator.viewer().is_operator() && !is_own() {
+            return Err(JobAdminError::unknown_job(command, key));
+        }
+        Ok(self.mediator.with_header(header, tenant).job_by_name(command, own_key))
     }
 
     /// Other services may share the broker and the stores, so a node acts only on the commands that it handles.

@@ -22,6 +22,8 @@ const PAUSES_MAX: usize = 256;
 ///
 /// A change applies to this node before the call returns, and to the others within about two seconds. Name a handler as
 /// reports do, such as `Mails::confirm`. The part after `::` is enough if it is unique.
+///
+/// Each call fails as `Forbidden` if the mediator has a tenant or a caller.
 #[derive(Debug, Clone)]
 pub struct PauseAdmin {
     mediator: Mediator,
@@ -55,6 +57,7 @@ impl PauseAdmin {
     /// Returns an error if this node has no such handler, if it is a query, view or projection, if the reason has more
     /// than one line or 200 characters, or if the pause cannot be stored.
     pub async fn pause(&self, handler: &str, reason: &str) -> Result<HandlerPause, JobAdminError> {
+        self.mediator.viewer().check_operator("pause a handler").map_err(JobAdminError::forbidden)?;
         let invalid = |text: String| JobAdminError::new(JobAdminErrorKind::Invalid, text);
         if reason.chars().count() > REASON_CHARS_MAX || reason.contains(char::is_control) {
             return Err(invalid(format!("a reason is one line of at most {REASON_CHARS_MAX} characters")));
@@ -89,6 +92,7 @@ impl PauseAdmin {
     /// # Errors
     /// Returns an error if the handler is neither paused nor on this node, or if the change cannot be stored.
     pub async fn resume(&self, handler: &str) -> Result<Option<HandlerPause>, JobAdminError> {
+        self.mediator.viewer().check_operator("resume a handler").map_err(JobAdminError::forbidden)?;
         let (mut name, mut ended) = (Ok(()), None);
         let stored = self.mediator.node.pauses.change(|pauses| {
             let found = self.full_name(handler, pauses.keys());
@@ -107,6 +111,7 @@ impl PauseAdmin {
     /// # Errors
     /// Returns an error if the pauses cannot be read.
     pub async fn list(&self) -> Result<Vec<HandlerPause>, JobAdminError> {
+        self.mediator.viewer().check_operator("list the pauses").map_err(JobAdminError::forbidden)?;
         let pauses = self.mediator.node.pauses.read().await.map_err(|error| {
             JobAdminError::new(JobAdminErrorKind::Unavailable, format!("failed to read the pauses: {error}"))
         })?;

@@ -26,6 +26,8 @@ pub enum JobAdminErrorKind {
     Invalid,
     /// The payload does not match the command's type.
     Undecodable,
+    /// The operation concerns the whole service, and the mediator has a tenant or a caller.
+    Forbidden,
     /// The broker or a store failed, or does not support the operation.
     #[serde(other)]
     Unavailable,
@@ -41,6 +43,10 @@ impl JobAdminError {
             "no job `{key}` of `{command}` is known: it has not started yet, or its record has expired"
         );
         Self::new(JobAdminErrorKind::UnknownJob, text)
+    }
+
+    pub(crate) fn forbidden(text: String) -> Self {
+        Self::new(JobAdminErrorKind::Forbidden, text)
     }
 
     /// Returns the kind of this error.

@@ -54,8 +54,10 @@ impl JobAdmin {
         limit: usize,
     ) -> Result<(Vec<DelayedCommand>, Option<u64>), JobAdminError> {
         let (mut timers, mut seen, end) = (Vec::new(), HashSet::new(), Instant::now() + SEARCH_FOR);
+        let viewer = self.mediator.viewer();
         let is_wanted = |delayed: &DelayedCommand| {
             is_wait_timer(&delayed.envelope)
+                && viewer.sees(&delayed.envelope)
                 && command.is_none_or(|command| command == delayed.name)
                 && self.mediator.node.endpoints.contains_key(&*delayed.name)
         };
