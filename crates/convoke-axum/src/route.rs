@@ -203,7 +203,8 @@ where
             call = call.header(FINGERPRINT_HEADER, format!("{fingerprint:x}"));
         }
     }
-    Box::pin(async move { RouteOutcome::of::<M>(call.detailed().await) })
+    let id = Envelope::default().id();
+    Box::pin(async move { RouteOutcome::of::<M>(call.detailed_with_id(Some(id)).await, &id) })
 }
 
 fn store<C: Command>(

@@ -1,7 +1,7 @@
 use serde_json::Value;
 
 /// The beginning of the error of a message that no handler could decode.
-const UNDECODABLE: &str = "undecodable";
+pub(super) const UNDECODABLE: &str = "undecodable";
 
 /// Names of fields that are left out of messages before these are shown.
 #[derive(Debug, Clone, Default)]

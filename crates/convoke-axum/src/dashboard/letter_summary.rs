@@ -14,7 +14,7 @@ use convoke_core::{
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::names::named;
+use super::{hidden::UNDECODABLE, names::named};
 use cause::cause;
 
 /// The most dead letters that are counted. Beyond that, the page shows "more than".
@@ -54,6 +54,8 @@ pub(super) struct DeadLetterGroup {
     on: String,
     /// True if the handler runs on every node, so that its dead letters can be replayed on another one.
     per_node: bool,
+    /// True if the messages could not be decoded.
+    undecodable: bool,
     #[serde(skip)]
     nodes: BTreeSet<String>,
 }
@@ -114,6 +116,7 @@ impl DeadLetterGroup {
             since_unix_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
             on: String::new(),
             per_node: false,
+            undecodable: reason.handler.is_empty() && reason.cause.starts_with(UNDECODABLE),
             nodes: BTreeSet::new(),
         }
     }

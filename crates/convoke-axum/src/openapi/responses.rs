@@ -123,6 +123,7 @@ pub(super) fn problem_schema() -> Value {
                 "description": "Whether the request was executed.",
             },
             "leader": text("The leader's address, if only the leader handles the request."),
+            "id": text("The ID that finds a server error in the service's logs."),
             "errors": { "type": "array", "description": "The invalid fields.", "items": field },
         },
     })

@@ -1,4 +1,4 @@
-use std::borrow::Cow;
+use std::{borrow::Cow, fmt::Display};
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
@@ -41,6 +41,8 @@ struct ProblemMembers {
     executed: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     leader: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     errors: Vec<FieldError>,
 }
@@ -62,6 +64,7 @@ impl ProblemDetails {
             code: None,
             executed: None,
             leader: None,
+            id: None,
             errors: Vec::new(),
         };
         Self(Box::new(ProblemParts { status, body, headers: HeaderMap::new() }))
@@ -127,6 +130,14 @@ impl ProblemDetails {
     #[must_use]
     pub fn retry_after(self, seconds: u64) -> Self {
         self.header(RETRY_AFTER, seconds.into())
+    }
+
+    /// Adds the ID that finds a server error in the logs. Other problems explain themselves, and a replayed one must not differ.
+    pub(crate) fn logged_as(mut self, id: &dyn Display) -> Self {
+        if self.0.status.is_server_error() {
+            self.0.body.id = Some(id.to_string());
+        }
+        self
     }
 
     pub(super) fn leader(mut self, leader: Option<&str>) -> Self {

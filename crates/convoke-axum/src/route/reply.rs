@@ -1,17 +1,21 @@
 //! Outcomes as responses.
 
 use std::any::TypeId;
+use std::fmt::Display;
 use std::sync::{Arc, LazyLock};
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use convoke_core::{
-    Executed, Message, Problem, SendError, backend::transport::LogLimit, codec::Codec, request::Replied,
+    Executed, Message, Problem, SendError,
+    backend::transport::{Envelope, LogLimit},
+    codec::Codec,
+    request::Replied,
 };
 use http::header::{CONTENT_TYPE, LOCATION, VARY};
 use http::{HeaderName, HeaderValue, StatusCode};
 use serde::Serialize;
-use tracing::{error, warn};
+use tracing::{debug, error, warn};
 
 use crate::ProblemDetails;
 use crate::redact::redacted;
@@ -51,8 +55,8 @@ pub(super) struct RouteOutcome<T> {
 type Outcome<M> = Result<Replied<<M as Message>::Reply>, Replied<SendError<<M as Message>::Error>>>;
 
 impl<T: Serialize + 'static> RouteOutcome<T> {
-    /// The outcome of a call.
-    pub(super) fn of<M>(outcome: Outcome<M>) -> Self
+    /// The outcome of the call whose message had this ID.
+    pub(super) fn of<M>(outcome: Outcome<M>, id: &dyn Display) -> Self
     where
         M: Message<Reply = T>,
         M::Error: Problem,
@@ -61,15 +65,25 @@ impl<T: Serialize + 'static> RouteOutcome<T> {
             Ok(replied) => replied.replayed,
             Err(failed) => failed.replayed,
         };
-        let outcome = outcome.map(|replied| replied.value).map_err(|failed| failed.value);
-        Self { replayed, ..Self::not_replayed(M::NAME, outcome) }
+        let reply = outcome.map(|replied| replied.value).map_err(|failed| {
+            match &failed.value {
+                // The node that ran the handler has logged it as an error.
+                SendError::Faulted(fault) => {
+                    debug!(name = M::NAME, %id, fault = %redacted(fault), "a request failed")
+                }
+                other => note(M::NAME, id, other),
+            }
+            ProblemDetails::from(&failed.value).logged_as(id)
+        });
+        Self { reply, replayed }
     }
 
     /// An outcome that no earlier run made.
     pub(super) fn not_replayed<E: Problem>(name: &str, outcome: Result<T, SendError<E>>) -> Self {
         let reply = outcome.map_err(|failed| {
-            note(name, &failed);
-            ProblemDetails::from(&failed)
+            let id = Envelope::default().id();
+            note(name, &id, &failed);
+            ProblemDetails::from(&failed).logged_as(&id)
         });
         Self { reply, replayed: false }
     }
@@ -90,12 +104,12 @@ impl<T: Serialize + 'static> RouteOutcome<T> {
 static UNAVAILABLE: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
 
 /// Logs what the caller is not told.
-fn note<E>(name: &str, failed: &SendError<E>) {
+fn note<E>(name: &str, id: &dyn Display, failed: &SendError<E>) {
     match failed {
-        SendError::Faulted(fault) => error!(name, fault = %redacted(fault), "a request failed"),
+        SendError::Faulted(fault) => error!(name, %id, fault = %redacted(fault), "a request failed"),
         SendError::Unavailable(what) => {
             if let Some(requests) = UNAVAILABLE.count() {
-                warn!(name, what = %redacted(what), requests, "rejected requests because the service is unavailable");
+                warn!(name, %id, what = %redacted(what), requests, "rejected requests because the service is unavailable");
             }
         }
         _ => {}

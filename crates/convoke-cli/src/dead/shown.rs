@@ -125,7 +125,7 @@ fn time(at: Timestamp) -> String {
 
 fn handler(shown: &ShownLetter) -> &str {
     match &*shown.handler {
-        "" if shown.errors.first().is_some_and(|error| error.starts_with("undecodable")) => "decoding",
+        "" if shown.errors.first().is_some_and(|error| error.starts_with("undecodable")) => "failed decoding",
         "" => "no handler",
         handler => handler,
     }

@@ -13,7 +13,7 @@ use convoke_testing::servers::{PostgresServer, RedisServer};
 use serde_json::Value;
 use uuid::Uuid;
 
-use crate::support::{Ran, convoke};
+use crate::support::{Ran, convoke, with_variables};
 
 /// Leaves this many waiting, and as many put aside, in the outbox of `orders`.
 async fn fill(stores: &dyn OutboxStore, count: usize) {
@@ -66,6 +66,21 @@ async fn what_was_put_aside_in_sqlite_is_listed_and_waits_again() {
     let url = format!("sqlite:{}", file.path().display());
     let pool = SqlitePool::connect(&url).await.expect("it opens");
     what_was_put_aside_is_listed_and_waits_again(&stores_in(&pool).await, ["--database", &url]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_redis_and_a_database_the_outbox_is_read_where_the_service_keeps_it() {
+    let Some(redis) = RedisServer::start_or_skip("outbox, two stores").await else { return };
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let url = format!("sqlite:{}", file.path().display());
+    let stores = stores_in(&SqlitePool::connect(&url).await.expect("it opens")).await;
+    fill(&stores, 2).await;
+    let redis_url = redis.url();
+    let variables = [("DATABASE_URL", &*url), ("REDIS_URL", &*redis_url)];
+    let list = || with_variables(&["outbox", "list", "--service", "orders"], &variables).ended(0);
+    list().said(&["0 waiting", "reading Redis, because the database has no record of orders"]);
+    with_variables(&["store", "adopt", "--service", "orders", "--without-broker"], &variables).ended(0);
+    list().said(&["2 waiting, 2 quarantined"]);
 }
 
 async fn stores_in<D: SqlDatabase>(pool: &Pool<D>) -> Stores<D> {

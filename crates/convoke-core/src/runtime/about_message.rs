@@ -3,7 +3,7 @@ use uuid::Uuid;
 
 use crate::{
     backend::{trace, transport::Incoming},
-    message::{envelope::Envelope, payload::MessageBody},
+    message::{caller::Caller, envelope::Envelope, payload::MessageBody},
     runtime::node::NodeInner,
 };
 
@@ -32,6 +32,7 @@ macro_rules! span_with_fields {
             id = %$about.id,
             key = $about.key,
             tenant = $about.envelope.and_then(|envelope| $about.node.tenant_of(envelope)),
+            caller = $about.envelope.and_then(|envelope| envelope.caller().ok()?).as_ref().map(Caller::id),
             correlation_id = %$about.envelope.and_then(|envelope| envelope.correlation).unwrap_or($about.id),
             // A retried command keeps the ID of its first attempt, and its sender knows only the retry's.
             request_id = $about.envelope.map(Envelope::id).filter(|sent| *sent != $about.id).map(tracing::field::display),

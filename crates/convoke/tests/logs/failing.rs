@@ -41,7 +41,7 @@ async fn print(_: Sold, State(paper): State<Paper>) -> Handled {
 
 /// Keeps the lines of errors and warnings, with their fields and those of the last span, which is theirs.
 #[derive(Clone, Default)]
-struct Lines(Arc<Mutex<Vec<String>>>, Arc<Mutex<String>>);
+pub(crate) struct Lines(pub(crate) Arc<Mutex<Vec<String>>>, Arc<Mutex<String>>);
 
 struct Line(String);
 

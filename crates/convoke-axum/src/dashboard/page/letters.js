@@ -26,7 +26,7 @@ const Letter = ({ letter }) => html`<article><p>${letter.errors.join(": ") || "N
   <pre tabindex="0" aria-label="Payload">${typeof letter.content === "string" ? letter.content : JSON.stringify(letter.content, null, 2)}</pre></article>`;
 
 function Group({ group, canReplay, act }) {
-  const [letters, show] = useState(), error = useRef(), who = group.handler || "no handler";
+  const [letters, show] = useState(), error = useRef(), who = group.handler || (group.undecodable ? "failed decoding" : "no handler");
   const look = async () => {
     const found = letters ? undefined : await call(`letters?first=${group.first}&last=${group.last}`);
     error.current = found?.[0]?.errors[0] ?? error.current; // the group keeps it when its letters are closed

@@ -11,6 +11,7 @@ use futures_util::FutureExt;
 use opentelemetry::context::FutureExt as _;
 use tokio::time::{Instant, timeout_at};
 use tracing::{Instrument as _, debug};
+use uuid::Uuid;
 
 use super::attempts::{any_ran, response, until_retry};
 use crate::{
@@ -109,8 +110,18 @@ impl<'a, M: Message> Call<'a, M> {
     /// Sends the request, and also reports whether the result was stored by an earlier request.
     #[expect(clippy::type_complexity, reason = "a reply or a refusal, each with what is known about it")]
     pub fn detailed(self) -> BoxFuture<'a, Result<Replied<M::Reply>, Replied<SendError<M::Error>>>> {
+        self.detailed_with_id(None)
+    }
+
+    /// Like [`detailed`](Self::detailed), for a message whose ID the sender must know.
+    #[doc(hidden)]
+    #[expect(clippy::type_complexity, reason = "a reply or a refusal, each with what is known about it")]
+    pub fn detailed_with_id(
+        self,
+        id: Option<Uuid>,
+    ) -> BoxFuture<'a, Result<Replied<M::Reply>, Replied<SendError<M::Error>>>> {
         Box::pin(async move {
-            let (outcome, replayed) = self.run().await;
+            let (outcome, replayed) = self.run(id).await;
             match outcome {
                 Ok(value) => Ok(Replied { value, replayed }),
                 Err(value) => Err(Replied { value, replayed }),
@@ -122,13 +133,18 @@ impl<'a, M: Message> Call<'a, M> {
         if let Some((direct, asked)) = self.local_call() {
             return StartedCall::Local(direct(asked, self.message));
         }
-        StartedCall::Remote(Box::pin(self.send(false).map(|(sent, _replayed)| sent)))
+        StartedCall::Remote(Box::pin(self.send(false, None).map(|(sent, _replayed)| sent)))
     }
 
-    async fn run(self) -> (Sent<M>, bool) {
+    async fn run(self, id: Option<Uuid>) -> (Sent<M>, bool) {
         match self.local_call() {
-            Some((direct, asked)) => (uncancelled(direct(asked, self.message)).await, false),
-            None => self.send(true).await,
+            Some((direct, mut asked)) => {
+                if let Some(id) = id {
+                    asked.envelope.get_or_insert_default().set_id(id);
+                }
+                (uncancelled(direct(asked, self.message)).await, false)
+            }
+            None => self.send(true, id).await,
         }
     }
 
@@ -156,7 +172,7 @@ impl<'a, M: Message> Call<'a, M> {
     }
 
     /// Through the transport, with repeats. `detailed`: the caller wants to know whether the reply is a replay.
-    async fn send(self, detailed: bool) -> (Sent<M>, bool) {
+    async fn send(self, detailed: bool, id: Option<Uuid>) -> (Sent<M>, bool) {
         let Self { mediator, message, timeout, key, headers, local } = self;
         if let Some(replay) = mediator.replay() {
             return (Err(DeliveryError::fault(replay.may_not("send")).into()), false);
@@ -165,7 +181,7 @@ impl<'a, M: Message> Call<'a, M> {
         let deadline = mediator.deadline(now, timeout);
         let (node, has_key) = (&mediator.node, key.is_some());
         let observed = ObservedCall::begin(node, M::NAME, now);
-        let mut message = match outgoing(mediator, message, &headers, key) {
+        let mut message = match outgoing(mediator, message, &headers, key, id) {
             Ok(message) => message,
             Err(invalid) => return observed.end((Err(SendError::Invalid(invalid)), false)),
         };
@@ -335,9 +351,10 @@ fn outgoing<M: Message>(
     message: M,
     headers: &[(String, String)],
     key: Option<String>,
+    id: Option<Uuid>,
 ) -> Result<Outgoing, Invalid> {
-    let envelope = mediator.envelope(headers, key)?;
-    envelope.id(); // made now, so that repeats carry the same
+    let mut envelope = mediator.envelope(headers, key)?;
+    envelope.set_id(id.unwrap_or_else(Uuid::now_v7)); // made now, so that repeats carry the same
     Outgoing::of(message, envelope)
 }
 
