@@ -41,8 +41,8 @@ use crate::{
         stores::Stores,
         transport::{
             BrokerPauses, Cancellation, Capability, Consume, ConsumeSpec, DelayedPage, EventRange,
-            EventReader, Incoming, LeaveReport, NodeIdentity, Outgoing, Receipt, Response, Serve, ServeSpec,
-            Settled, Subscription, Transport, TransportError, TransportErrorKind, TransportHealth,
+            EventReader, Incoming, LeaveReport, NodeIdentity, Outgoing, ReadEvent, Receipt, Response, Serve,
+            ServeSpec, Settled, Subscription, Transport, TransportError, TransportErrorKind, TransportHealth,
         },
     },
     base::sync::Mutex,
@@ -355,6 +355,15 @@ impl Transport for InProcess {
     ) -> BoxFuture<'a, Result<Box<dyn EventReader>, TransportError>> {
         let reader = reader::LogReader { bus: self.bus.clone(), names: names.to_vec(), next: first };
         Box::pin(std::future::ready(Ok(Box::new(reader) as _)))
+    }
+
+    fn next_in_partition(
+        &self,
+        partition: u8,
+        first: u64,
+        _: Instant,
+    ) -> BoxFuture<'_, Result<Option<ReadEvent>, TransportError>> {
+        Box::pin(async move { Ok(reader::next_in_partition(&self.bus, partition, first)) })
     }
 
     fn enqueue(

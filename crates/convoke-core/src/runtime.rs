@@ -8,6 +8,7 @@ pub(crate) mod context;
 pub(crate) mod dispatch;
 pub(crate) mod fresh;
 pub(crate) mod health;
+pub(crate) mod key_search;
 pub(crate) mod leading;
 pub(crate) mod lifecycle;
 pub(crate) mod limits;

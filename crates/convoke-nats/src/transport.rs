@@ -25,7 +25,7 @@ use convoke_core::{
         sync::Mutex,
         transport::{
             BrokerPauses, Cancellation, Capability, Consume, ConsumeSpec, DelayedPage, EventRange,
-            EventReader, LeaveReport, NodeIdentity, Outgoing, Receipt, Response, Serve, ServeSpec,
+            EventReader, LeaveReport, NodeIdentity, Outgoing, ReadEvent, Receipt, Response, Serve, ServeSpec,
             TransportError, TransportErrorKind, TransportHealth,
         },
     },
@@ -474,6 +474,14 @@ impl convoke_core::backend::transport::Transport for Transport {
         deadline: Instant,
     ) -> BoxFuture<'a, Result<u64, TransportError>> {
         Box::pin(self.last_of(names, deadline))
+    }
+    fn next_in_partition(
+        &self,
+        partition: u8,
+        first: u64,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Option<ReadEvent>, TransportError>> {
+        Box::pin(self.next_event_in(partition, first, deadline))
     }
     fn read_events<'a>(
         &'a self,

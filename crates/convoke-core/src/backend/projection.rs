@@ -68,6 +68,19 @@ pub trait ProjectionStore: Send + Sync + 'static {
         scope: &'a str,
         page: HistoryPage<'a>,
     ) -> BoxFuture<'a, Result<Vec<KeptEvent>, StoreError>>;
+    /// Returns the last kept events with this [key](KeptEvent::key) that precede `before`, newest first.
+    ///
+    /// The store may return fewer than `limit`, but at least one if there is any. The default fails with `Refused`.
+    fn history_of_key<'a>(
+        &'a self,
+        scope: &'a str,
+        key: &'a str,
+        before: Option<Position>,
+        limit: usize,
+    ) -> BoxFuture<'a, Result<Vec<KeptEvent>, StoreError>> {
+        let _ = (scope, key, before, limit);
+        Box::pin(async { Err(StoreError::refused("this store cannot search its history by key")) })
+    }
     /// Durably adds events to the history of a service that has no broker. It ignores events whose ID is already kept.
     ///
     /// The store replaces each position: the epoch is [`LOCAL_EPOCH`], and the sequence number is higher than any that it

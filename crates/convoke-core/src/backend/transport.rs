@@ -284,6 +284,20 @@ pub trait Transport: Any + Send + Sync {
         let _ = (names, first, deadline);
         unsupported("this transport cannot read its stream from a position")
     }
+    /// Returns the first event of a [partition](partition_of) whose sequence number is at least `first`, whatever its name.
+    ///
+    /// The epoch of its position may be 0, because [`event_range`](Self::event_range) has it.
+    ///
+    /// A search by key needs it. The default fails with [`TransportErrorKind::Refused`]. A wrapper forwards this method.
+    fn next_in_partition(
+        &self,
+        partition: u8,
+        first: u64,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Option<ReadEvent>, TransportError>> {
+        let _ = (partition, first, deadline);
+        unsupported("this transport cannot search its stream")
+    }
     /// Joins the queue group of a command or a query.
     fn serve(&self, spec: ServeSpec, serve: Arc<dyn Serve>) -> BoxFuture<'_, Result<(), TransportError>>;
     /// Fixes where the node's groups start, or fails if one must choose. It precedes every [`consume`](Self::consume).

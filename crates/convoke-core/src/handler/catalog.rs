@@ -10,7 +10,12 @@ use crate::{
     handler::{
         Handler, HandlerSpec, Service, Sole, limits::HandlerLimits, registry::Registry, state::Wiring,
     },
-    message::{Kind, Message, MessageKind, codec::Codec, schema::Schemas},
+    message::{
+        Kind, Message, MessageKind,
+        codec::{Codec, CodecError, Limits},
+        payload::Payload,
+        schema::Schemas,
+    },
 };
 
 /// A message type that is compiled in.
@@ -21,6 +26,7 @@ pub struct MessageEntry {
     pub(crate) codec: Codec,
     pub(crate) idempotent: bool,
     pub(crate) has_key: bool,
+    pub(crate) read_key: fn(&Payload, &Limits) -> Result<Option<String>, CodecError>,
     type_id: fn() -> TypeId,
     pub(crate) type_name: fn() -> &'static str,
     pub(crate) schemas: MakeSchemas,
@@ -36,7 +42,18 @@ impl MessageEntry {
     pub const fn of<M: Message>(schemas: MakeSchemas, at: &'static Location<'static>) -> Self {
         let (name, kind, codec, idempotent) = (M::NAME, M::Kind::KIND, M::CODEC, M::IDEMPOTENT);
         let (type_id, type_name) = (TypeId::of::<M>, type_name::<M>);
-        Self { name, kind, codec, idempotent, has_key: false, type_id, type_name, schemas, at }
+        Self {
+            name,
+            kind,
+            codec,
+            idempotent,
+            has_key: false,
+            read_key: read_key::<M>,
+            type_id,
+            type_name,
+            schemas,
+            at,
+        }
     }
 
     /// Notes that the message has a `key`.
@@ -50,6 +67,11 @@ impl MessageEntry {
     pub(crate) fn find(message: TypeId) -> Option<&'static Self> {
         inventory::iter::<Self>().find(|entry| (entry.type_id)() == message)
     }
+}
+
+fn read_key<M: Message>(payload: &Payload, limits: &Limits) -> Result<Option<String>, CodecError> {
+    let (codec, bytes) = payload.encoded(Codec::default())?;
+    Ok(codec.decode::<M>(&bytes, limits)?.key().map(|key| key.into_owned()))
 }
 
 /// A service or a function that is compiled in.

@@ -344,8 +344,8 @@ impl BusHub {
             return Ok(Receipt { sequence: 0, duplicate: true });
         }
         let message = self.as_stored(message)?;
-        let (bus, name, envelope) = (self.clone(), message.name, message.envelope.clone());
-        self.jobs.reserve(name)?;
+        let (bus, listed) = (self.clone(), message.clone());
+        self.jobs.reserve(message.name)?;
         let timer = Timer::new(self.clock.get(), after, None);
         let waiting = tokio::spawn(async move {
             timer.wait().await;
@@ -358,7 +358,7 @@ impl BusHub {
                 bus.stored.notify_waiters();
             }
         });
-        scheduled.insert(name, envelope, due, waiting.abort_handle());
+        scheduled.insert(listed, due, waiting.abort_handle());
         Ok(Receipt { sequence: 0, duplicate: job.is_some_and(|job| scheduled.add_copy(job, id)) })
     }
 

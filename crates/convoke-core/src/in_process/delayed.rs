@@ -8,10 +8,7 @@ use std::{
 use tokio::task::AbortHandle;
 use uuid::Uuid;
 
-use crate::{
-    backend::transport::{DelayedCommand, DelayedPage},
-    message::envelope::Envelope,
-};
+use crate::backend::transport::{DelayedCommand, DelayedPage, Outgoing};
 
 /// The timers of delayed commands, by ID and in the order in which they were stored.
 #[derive(Default)]
@@ -27,14 +24,14 @@ pub(super) struct DelayedJobs {
 impl DelayedJobs {
     pub(super) fn insert(
         &mut self,
-        name: &'static str,
-        envelope: Envelope,
+        Outgoing { name, envelope, payload, .. }: Outgoing,
         due: SystemTime,
         timer: AbortHandle,
     ) {
         self.last += 1;
         self.timers.insert(envelope.id(), (self.last, name, timer));
-        self.by_position.insert(self.last, DelayedCommand::new(self.last, name, envelope, due));
+        self.by_position
+            .insert(self.last, DelayedCommand::new(self.last, name, envelope, due).with_payload(payload));
     }
 
     pub(super) fn remove(&mut self, id: &Uuid) -> Option<(&'static str, AbortHandle)> {

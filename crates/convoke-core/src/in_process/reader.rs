@@ -3,7 +3,7 @@ use std::{pin::pin, sync::Arc};
 
 use tokio::time::{Instant, timeout_at};
 
-use super::bus::BusHub;
+use super::{bus::BusHub, log::StoredMessage};
 use crate::{
     BoxFuture,
     backend::transport::{EventReader, Incoming, Outgoing, Position, ReadEvent, TransportError},
@@ -23,17 +23,7 @@ impl LogReader {
         {
             self.next = sequence + 1;
             if self.names.contains(&event.1.name) {
-                let (stored, Outgoing { name, payload, envelope, .. }) = (*event).clone();
-                let (position, stored) = (Some(Position { epoch: self.bus.epoch.0, sequence }), Some(stored));
-                let (name, received) = (name.into(), Instant::now());
-                events.push(ReadEvent::Event(Incoming {
-                    name,
-                    payload,
-                    envelope,
-                    received,
-                    position,
-                    stored,
-                }));
+                events.push(read(&self.bus, sequence, &event));
             }
         }
         events
@@ -58,4 +48,21 @@ impl EventReader for LogReader {
             }
         })
     }
+}
+
+pub(super) fn next_in_partition(bus: &BusHub, partition: u8, mut first: u64) -> Option<ReadEvent> {
+    loop {
+        let (sequence, event) = bus.events.get(first).ok()?;
+        if event.1.partition == partition {
+            return Some(read(bus, sequence, &event));
+        }
+        first = sequence + 1;
+    }
+}
+
+fn read(bus: &BusHub, sequence: u64, event: &StoredMessage) -> ReadEvent {
+    let (stored, Outgoing { name, payload, envelope, .. }) = (**event).clone();
+    let (position, stored) = (Some(Position { epoch: bus.epoch.0, sequence }), Some(stored));
+    let (name, received) = (name.into(), Instant::now());
+    ReadEvent::Event(Incoming { name, payload, envelope, received, position, stored })
 }

@@ -37,7 +37,7 @@ use crate::{
         problems::{Dependency, ProblemCode, Subject},
     },
 };
-pub(crate) use history::{HistoryWriter, KeptType};
+pub(crate) use history::{HistoryWriter, KeptType, event_of};
 pub(crate) use set::Projections;
 
 /// Names the service that has moved an event from its database to its first broker. That service's projections skip the event,

@@ -1,6 +1,6 @@
 //! Pages through the commands that are not due yet.
 
-use convoke_core::backend::transport::{DelayedCommand, DelayedPage, TransportError};
+use convoke_core::backend::transport::{DelayedCommand, DelayedPage, Payload, TransportError};
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
 
@@ -53,6 +53,7 @@ pub(crate) fn command(names: &NodeSubjects, stored: &StoredMessage) -> Option<De
     let header = |name: &str| Some(stored.message.headers.as_ref()?.get(name)?.as_str());
     let due = parse_time(header("Nats-Schedule")?.strip_prefix("@at ")?)?;
     let name = names.stored_name(header("Nats-Schedule-Target")?)?;
-    let envelope = wire::read(&stored.message).ok()?.envelope;
-    Some(DelayedCommand::new(stored.sequence, name, envelope, due))
+    let read = wire::read(&stored.message).ok()?;
+    let payload = Payload::Bytes { codec: read.codec, bytes: stored.message.payload.clone() };
+    Some(DelayedCommand::new(stored.sequence, name, read.envelope, due).with_payload(payload))
 }

@@ -188,6 +188,10 @@ impl NodeSubjects {
     pub(crate) fn all_events(&self) -> String {
         format!("{}.{}.>", self.namespace, StreamSource::Events.verb())
     }
+    /// The subject of all events in one partition.
+    pub(crate) fn events_in(&self, partition: u8) -> String {
+        format!("{}.{}.{partition:02}.>", self.namespace, StreamSource::Events.verb())
+    }
     /// The subjects of this name in some partitions.
     pub(crate) fn stored_in(
         &self,

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use convoke_core::backend::{
     backoff::Backoff,
-    transport::{EventRange, EventReader, TransportError, TransportErrorKind},
+    transport::{
+        EventRange, EventReader, Incoming, Payload, Position, ReadEvent, TransportError, TransportErrorKind,
+    },
 };
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -13,7 +15,12 @@ use super::{Transport, no_name};
 use crate::{
     base::subjects::StreamSource,
     consumer::PositionReader,
-    jetstream::{api::ApiError, event_index::EventIndex},
+    jetstream::{
+        api::ApiError,
+        event_index::EventIndex,
+        stream_reader::{StoredMessage, StreamReader},
+    },
+    wire,
 };
 
 /// The pauses while the stream has no confirmed leader.
@@ -68,6 +75,31 @@ impl Transport {
         }
         let reader = PositionReader::open(&self.server, self.names()?, &self.config, &subjects, first);
         Ok(Box::new(timeout_at(deadline, reader).await.map_err(|_| unavailable(NO_RESPONSE))??))
+    }
+
+    /// A lookup needs no consumer, whose creation can make the server count every later event.
+    pub(super) async fn next_event_in(
+        &self,
+        partition: u8,
+        first: u64,
+        deadline: Instant,
+    ) -> Result<Option<ReadEvent>, TransportError> {
+        let names = self.names()?;
+        let stream = StreamReader::new(&self.server.requests, names.stream(StreamSource::Events));
+        let found = stream.next(&names.events_in(partition), first.max(1), deadline).await?;
+        Ok(found.map(|StoredMessage { sequence, time, message }| {
+            match wire::read_stored(&message, sequence, time.into()) {
+                Err(problem) => ReadEvent::Unreadable { sequence, problem },
+                Ok(read) => ReadEvent::Event(Incoming {
+                    name: names.stored_name(&message.subject).unwrap_or(&message.subject).into(),
+                    payload: Payload::Bytes { codec: read.codec, bytes: message.payload },
+                    envelope: read.envelope,
+                    received: Instant::now(),
+                    position: Some(Position { epoch: 0, sequence }),
+                    stored: Some(time.into()),
+                }),
+            }
+        }))
     }
 
     fn event_index(&self) -> Result<EventIndex<'_>, TransportError> {

@@ -14,6 +14,7 @@ use convoke_core::{
         },
         store::StoreError,
         sync::Mutex,
+        transport::Position,
     },
 };
 use tokio::time::Instant;
@@ -142,6 +143,16 @@ impl<D: SqlDatabase> ProjectionStore for SqlProjections<D> {
         page: HistoryPage<'a>,
     ) -> BoxFuture<'a, Result<Vec<KeptEvent>, StoreError>> {
         Box::pin(self.history_page(scope, page))
+    }
+
+    fn history_of_key<'a>(
+        &'a self,
+        scope: &'a str,
+        key: &'a str,
+        before: Option<Position>,
+        limit: usize,
+    ) -> BoxFuture<'a, Result<Vec<KeptEvent>, StoreError>> {
+        Box::pin(self.page_of_key(scope, key, before, limit))
     }
 
     fn append<'a>(

@@ -24,7 +24,7 @@ use crate::support::{LONG, SqliteFile, claim, migrated, stores};
 /// Leaves the tables of the releases without projections.
 const DOWNGRADE: &str =
     "DROP TABLE convoke_projections; DROP TABLE convoke_applied; DROP TABLE convoke_history;
-    DROP TABLE convoke_history_ends; DELETE FROM convoke_schema WHERE id = 2";
+    DROP TABLE convoke_history_ends; DELETE FROM convoke_schema WHERE id IN (2, 4)";
 
 fn key() -> ProjectionKey {
     ProjectionKey::new("convoke:orders", "list.v1")

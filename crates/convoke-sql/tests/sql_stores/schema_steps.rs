@@ -59,7 +59,7 @@ async fn nodes_that_start_together_and_the_printed_schema_record_the_same_steps(
     let steps = || query_as::<_, (i64, i64)>("SELECT id, version FROM convoke_schema ORDER BY id");
     assert_eq!(
         steps().fetch_all(&pool).await.expect("the steps"),
-        [(1, 1), (2, 1), (3, 1)],
+        [(1, 1), (2, 1), (3, 1), (4, 1)],
         "older nodes compare row 1"
     );
 
@@ -70,7 +70,7 @@ async fn nodes_that_start_together_and_the_printed_schema_record_the_same_steps(
         raw_sql(printed).execute(&own).await.expect("it can be repeated");
     }
     let steps = query_as::<_, (i64, i64)>("SELECT id, version FROM convoke_schema ORDER BY id");
-    assert_eq!(steps.fetch_all(&own).await.expect("the steps"), [(1, 1), (2, 1), (3, 1)]);
+    assert_eq!(steps.fetch_all(&own).await.expect("the steps"), [(1, 1), (2, 1), (3, 1), (4, 1)]);
 }
 
 #[tokio::test]

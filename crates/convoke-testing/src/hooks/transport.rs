@@ -9,8 +9,8 @@ use convoke_core::{
         pairing::BrokerPairing,
         transport::{
             BrokerPauses, Cancellation, Capability, Consume, ConsumeSpec, DelayedPage, EventRange,
-            EventReader, LeaveReport, NodeIdentity, Outgoing, ParkingStore, Receipt, Response, Serve,
-            ServeSpec, Transport, TransportError, TransportHealth,
+            EventReader, LeaveReport, NodeIdentity, Outgoing, ParkingStore, ReadEvent, Receipt, Response,
+            Serve, ServeSpec, Transport, TransportError, TransportHealth,
         },
     },
     dead_letter::{DeadLetter, DeadLetters},
@@ -125,6 +125,9 @@ impl<H: Hooks> Transport for Hooked<dyn Transport, H> {
     }
     fn last_event<'a>(&'a self, names: &'a [&'static str], deadline: Instant) -> Call<'a, u64> {
         self.inner.last_event(names, deadline)
+    }
+    fn next_in_partition(&self, partition: u8, first: u64, deadline: Instant) -> Call<'_, Option<ReadEvent>> {
+        self.inner.next_in_partition(partition, first, deadline)
     }
     fn read_events<'a>(
         &'a self,

@@ -8,6 +8,7 @@ use convoke_core::{
             HistoryPage, KeptEvent, ProjectionBatch, ProjectionKey, ProjectionStore, StoredProjection,
         },
         store::StoreError,
+        transport::Position,
     },
 };
 use uuid::Uuid;
@@ -53,6 +54,19 @@ impl ProjectionStore for OutsideProjections {
     }
     fn history<'a>(&'a self, scope: &'a str, page: HistoryPage<'a>) -> Call<'a, Vec<KeptEvent>> {
         Box::pin(self.life.try_call("read history", None, self.inner.history(scope, page)))
+    }
+    fn history_of_key<'a>(
+        &'a self,
+        scope: &'a str,
+        key: &'a str,
+        before: Option<Position>,
+        limit: usize,
+    ) -> Call<'a, Vec<KeptEvent>> {
+        Box::pin(self.life.try_call(
+            "search history",
+            None,
+            self.inner.history_of_key(scope, key, before, limit),
+        ))
     }
     fn append<'a>(&'a self, scope: &'a str, events: &'a [KeptEvent]) -> Call<'a, ()> {
         Box::pin(self.life.try_call("append history", None, self.inner.append(scope, events)))

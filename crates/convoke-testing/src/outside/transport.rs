@@ -10,8 +10,8 @@ use convoke_core::{
         pairing::BrokerPairing,
         transport::{
             BrokerPauses, Cancellation, Capability, Consume, ConsumeSpec, DelayedPage, EventRange,
-            EventReader, LeaveReport, NodeIdentity, Outgoing, ParkingStore, Receipt, Response, Serve,
-            ServeSpec, Subscription, Transport, TransportError, TransportHealth,
+            EventReader, LeaveReport, NodeIdentity, Outgoing, ParkingStore, ReadEvent, Receipt, Response,
+            Serve, ServeSpec, Subscription, Transport, TransportError, TransportHealth,
         },
     },
     dead_letter::{DeadLetter, DeadLetters},
@@ -203,6 +203,18 @@ impl Transport for OutsideTransport {
         by: Instant,
     ) -> BoxFuture<'a, Result<u64, TransportError>> {
         Box::pin(self.life.try_call("last event", Some(by), self.inner.last_event(names, by)))
+    }
+    fn next_in_partition(
+        &self,
+        partition: u8,
+        first: u64,
+        by: Instant,
+    ) -> BoxFuture<'_, Result<Option<ReadEvent>, TransportError>> {
+        Box::pin(self.life.try_call(
+            "search events",
+            Some(by),
+            self.inner.next_in_partition(partition, first, by),
+        ))
     }
     fn read_events<'a>(
         &'a self,

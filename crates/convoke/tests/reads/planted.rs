@@ -20,6 +20,7 @@ use convoke::{
         },
         queue::QueueStore,
         store::{StoreError, StoreErrorKind},
+        transport::Position,
     },
 };
 use tokio::time::Instant;
@@ -166,6 +167,15 @@ impl ProjectionStore for PlantedProjections {
     }
     fn append<'a>(&'a self, scope: &'a str, events: &'a [KeptEvent]) -> Reply<'a, ()> {
         self.store.inner.append(scope, events)
+    }
+    fn history_of_key<'a>(
+        &'a self,
+        scope: &'a str,
+        key: &'a str,
+        before: Option<Position>,
+        limit: usize,
+    ) -> Reply<'a, Vec<KeptEvent>> {
+        self.store.inner.history_of_key(scope, key, before, limit)
     }
     fn last_appended<'a>(&'a self, scope: &'a str, names: &'a [&'static str]) -> Reply<'a, u64> {
         self.store.inner.last_appended(scope, names)

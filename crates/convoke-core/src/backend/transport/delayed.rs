@@ -3,7 +3,10 @@ use std::time::SystemTime;
 use jiff::Timestamp;
 
 use super::Transport;
-use crate::{base::clock, message::envelope::Envelope};
+use crate::{
+    base::clock,
+    message::{envelope::Envelope, payload::Payload},
+};
 
 /// One page of the enqueued commands that are not due yet.
 #[derive(Debug, Clone, Default)]
@@ -15,7 +18,7 @@ pub struct DelayedPage {
     pub next: Option<u64>,
 }
 
-/// An enqueued command that is not due yet, without its payload.
+/// An enqueued command that is not due yet.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct DelayedCommand {
@@ -27,6 +30,8 @@ pub struct DelayedCommand {
     pub envelope: Envelope,
     /// The time at which the command is due.
     pub due: SystemTime,
+    /// The payload, if the transport reports it. A search by key needs it.
+    pub payload: Option<Payload>,
 }
 
 /// The result of [`Transport::cancel_copies`].
@@ -49,7 +54,13 @@ impl DelayedPage {
 impl DelayedCommand {
     /// Creates an entry of a page.
     pub fn new(position: u64, name: impl Into<String>, envelope: Envelope, due: SystemTime) -> Self {
-        Self { position, name: name.into(), envelope, due }
+        Self { position, name: name.into(), envelope, due, payload: None }
+    }
+
+    /// Sets [`payload`](Self::payload).
+    #[must_use]
+    pub fn with_payload(self, payload: Payload) -> Self {
+        Self { payload: Some(payload), ..self }
     }
 }
 

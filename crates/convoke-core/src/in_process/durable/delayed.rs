@@ -101,5 +101,8 @@ fn is_ahead(row: &QueueRow) -> bool {
 
 fn command(row: &QueueRow) -> Option<DelayedCommand> {
     let message = message_of(row.id, &row.message).ok()?;
-    Some(DelayedCommand::new(row.number, message.name, message.envelope, time(row.due)))
+    Some(
+        DelayedCommand::new(row.number, message.name, message.envelope, time(row.due))
+            .with_payload(message.payload),
+    )
 }

@@ -130,7 +130,7 @@ pub(super) fn check_format(row: &KeptEvent) -> Result<(), NewerFormat> {
 }
 
 /// Decodes a row of the history.
-pub(super) fn event_of(
+pub(crate) fn event_of(
     &KeptEvent { position, id, stored, ref bytes, .. }: &KeptEvent,
 ) -> Result<Incoming, String> {
     let Outgoing { name, mut payload, envelope, .. } =

@@ -56,6 +56,16 @@ static PAGE_BY_ROWID: Statement = Statement::new(page!(
         ORDER BY epoch, sequence LIMIT $5
     )"
 ));
+/// The last `$5` events of the key `$2`, cut at `$6` bytes. The first condition repeats the expression of the index.
+static PAGE_OF_KEY: Statement = Statement::new(
+    "SELECT epoch, sequence, stored_at, id, name, event FROM (
+        SELECT *, sum(length(event)) OVER (ORDER BY epoch DESC, sequence DESC) - length(event) AS bytes_before FROM (
+            SELECT epoch, sequence, stored_at, id, name, event FROM convoke_history
+            WHERE substr(key, 1, 200) = substr($2, 1, 200) AND key = $2 AND scope = $1 AND (epoch, sequence) < ($3, $4)
+            ORDER BY epoch DESC, sequence DESC LIMIT $5
+        ) AS newest
+    ) AS page WHERE bytes_before < $6 ORDER BY epoch DESC, sequence DESC",
+);
 /// `$3` is the local epoch, which is the lowest. An equality would let the planner use the index of the positions.
 static LAST_LOCAL: Statement = Statement::new(
     "SELECT coalesce(max((
@@ -93,6 +103,26 @@ impl<D: SqlDatabase> SqlProjections<D> {
         ];
         let statement = if D::DIALECT.has_lateral { &PAGE_BY_LATERAL } else { &PAGE_BY_ROWID };
         self.read(statement, &values).await?.into_iter().map(kept_event).collect()
+    }
+
+    pub(super) async fn page_of_key(
+        &self,
+        scope: &str,
+        key: &str,
+        before: Option<Position>,
+        limit: usize,
+    ) -> Result<Vec<KeptEvent>, StoreError> {
+        let before = before.unwrap_or(Position { epoch: u64::MAX, sequence: u64::MAX });
+        let key = key_column(key);
+        let values = [
+            SqlValue::Text(scope),
+            SqlValue::Text(&key),
+            number(before.epoch),
+            number(before.sequence),
+            SqlValue::count(limit.clamp(1, PAGE_MAX)),
+            SqlValue::count(BYTES_AT_ONCE),
+        ];
+        self.read(&PAGE_OF_KEY, &values).await?.into_iter().map(kept_event).collect()
     }
 
     pub(super) async fn last_local_event(&self, scope: &str, names: &[&str]) -> Result<u64, StoreError> {
@@ -133,7 +163,7 @@ pub(super) async fn insert_events<D: SqlDatabase>(
             let Position { epoch, sequence } = first_local
                 .map_or(event.position, |first| Position { epoch: LOCAL_EPOCH, sequence: first + index });
             let stored = millis(event.stored.duration_since(UNIX_EPOCH).unwrap_or_default());
-            let key = event.key.as_ref().map(|key| key.replace('\0', "\u{fffd}")); // Postgres rejects it in a text
+            let key = event.key.as_deref().map(key_column);
             lists.push(json!([
                 event.name,
                 key,
@@ -151,6 +181,11 @@ pub(super) async fn insert_events<D: SqlDatabase>(
         within::<D, _>(connection.fetch(&INSERT, &values)).await?;
     }
     Ok(())
+}
+
+/// Postgres rejects a NUL in a text.
+fn key_column(key: &str) -> String {
+    key.replace('\0', "\u{fffd}")
 }
 
 /// The distinct names as a list in JSON.
