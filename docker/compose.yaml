@@ -1,6 +1,6 @@
 # Three API nodes and a worker on one NATS and one Redis:
 #   docker compose -f docker/compose.yaml up --build
-# The nodes listen on 127.0.0.1:5001, 5002 and 5003.
+# The nodes listen on 127.0.0.1:5001, 5002 and 5003, and serve /dashboard and /metrics on 5101, 5102 and 5103.
 #
 # With `--profile observe` before `up`, what they do is seen in Grafana (http://127.0.0.1:3000), Prometheus (9090) and
 # Jaeger (16686). The nodes send traces when OTEL_EXPORTER_OTLP_ENDPOINT is set, here to http://jaeger:4318.
@@ -12,6 +12,7 @@ x-orders: &orders
   environment:
     NATS_URL: nats://nats:4222
     REDIS_URL: redis://redis:6379
+    ORDERS_ADMIN_LISTEN: 0.0.0.0:5100
     OTEL_EXPORTER_OTLP_ENDPOINT: ${OTEL_EXPORTER_OTLP_ENDPOINT:-}
     OTEL_METRICS_EXPORTER: none # Jaeger takes traces alone, and Prometheus asks for metrics itself
   depends_on:
@@ -51,17 +52,17 @@ services:
       context: ..
       dockerfile: docker/Dockerfile
     command: ["node", "--listen", "0.0.0.0:5000", "--node", "node1"]
-    ports: ["127.0.0.1:5001:5000"]
+    ports: ["127.0.0.1:5001:5000", "127.0.0.1:5101:5100"]
 
   node2:
     <<: *orders
     command: ["node", "--listen", "0.0.0.0:5000", "--node", "node2"]
-    ports: ["127.0.0.1:5002:5000"]
+    ports: ["127.0.0.1:5002:5000", "127.0.0.1:5102:5100"]
 
   node3:
     <<: *orders
     command: ["node", "--listen", "0.0.0.0:5000", "--node", "node3"]
-    ports: ["127.0.0.1:5003:5000"]
+    ports: ["127.0.0.1:5003:5000", "127.0.0.1:5103:5100"]
 
   worker1:
     <<: *orders

@@ -32,7 +32,7 @@ spec:
   template:
     metadata:
       labels: { app: orders }
-      annotations: { prometheus.io/scrape: "true", prometheus.io/port: "5000" }
+      annotations: { prometheus.io/scrape: "true", prometheus.io/port: "5100" }
     spec:
       # With the defaults of edition 2027, a node needs up to 27 s, including the drain delay below.
       terminationGracePeriodSeconds: 30
@@ -55,12 +55,14 @@ spec:
             - name: ORDERS_NODE
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: ORDERS_LISTEN, value: "0.0.0.0:5000" }
+            # For /dashboard and /metrics. The Service leaves it out: use `kubectl port-forward orders-0 5100`.
+            - { name: ORDERS_ADMIN_LISTEN, value: "0.0.0.0:5100" }
             # Requests still come for some seconds after a pod was told to stop.
             - { name: ORDERS_DRAIN_DELAY, value: 5s }
             - { name: NATS_URL, value: "nats://nats:4222" }
             - { name: REDIS_URL, value: "redis://redis:6379" }
           envFrom: [{ secretRef: { name: orders, optional: true } }]
-          ports: [{ name: http, containerPort: 5000 }]
+          ports: [{ name: http, containerPort: 5000 }, { name: admin, containerPort: 5100 }]
           readinessProbe:
             httpGet: { path: /readyz, port: http }
             periodSeconds: 2

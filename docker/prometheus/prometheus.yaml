@@ -9,4 +9,4 @@ scrape_configs:
   # The name of the job is that of the service: alerts put it into commands.
   - job_name: orders
     static_configs:
-      - targets: ["node1:5000", "node2:5000", "node3:5000", "worker1:5000"]
+      - targets: ["node1:5100", "node2:5100", "node3:5100", "worker1:5100"]

@@ -12,13 +12,14 @@ mod pauses;
 mod projections;
 mod status;
 mod update;
+mod viewer;
 mod way;
 mod workflows;
 
 use std::sync::Arc;
 
 use axum::{
-    Router,
+    Extension, Router,
     extract::FromRef,
     response::{IntoResponse, Response},
     routing::get,
@@ -32,6 +33,7 @@ use http::{
 use crate::Bearer;
 use hidden::HiddenFields;
 use live::LiveFeed;
+use viewer::Access;
 
 /// The page asks nobody but its own server. The empty icon is a `data:` address.
 const POLICY: &str = "default-src 'self'; img-src data:; frame-ancestors 'none'";
@@ -43,15 +45,16 @@ const POLICY: &str = "default-src 'self'; img-src data:; frame-ancestors 'none'"
 #[derive(Debug, Default)]
 #[must_use = "a dashboard does nothing until you merge it into a router"]
 pub struct Dashboard {
-    bearer: Option<Bearer>,
+    access: Access,
     hidden: HiddenFields,
 }
 
 /// Creates a dashboard for the whole service, which any of its nodes can serve at `/dashboard`.
 ///
-/// Any client that can reach the page sees names and statistics. Payloads, keys and error messages require a
-/// token, which you set with [`Dashboard::allow`]. If you merge the dashboard after your authentication layers, the
-/// page itself needs no token.
+/// Message IDs, payloads, keys and error messages require a token, which you set with [`Dashboard::allow`]. Any client
+/// that can reach the page sees names and statistics. In edition 2027 those require the token too, unless
+/// [`serve`](crate::serve) listens on loopback, the port is the [admin port](crate::ServedNode::with_admin), or the
+/// dashboard is [public](Dashboard::public). Merge the dashboard after your authentication layers, which would otherwise apply to it.
 ///
 /// ```
 /// # use axum::{Router, routing::get};
@@ -69,7 +72,15 @@ impl Dashboard {
     /// Allows holders of these tokens to view, replay and drop dead letters, to see the keys of waiting workflows and
     /// cancel them, to pause and resume handlers, and to see the errors of projections. Each use is logged.
     pub fn allow(mut self, tokens: Bearer) -> Self {
-        self.bearer = Some(tokens);
+        self.access.bearer = Some(tokens);
+        self
+    }
+
+    /// Shows names and statistics without the token on any port, also in edition 2027.
+    ///
+    /// Use it if something else keeps untrusted clients away from the page.
+    pub fn public(mut self) -> Self {
+        self.access.is_public = true;
         self
     }
 
@@ -86,11 +97,11 @@ where
     S: Clone + Send + Sync + 'static,
     Mediator: FromRef<S>,
 {
-    fn from(Dashboard { bearer, hidden }: Dashboard) -> Self {
-        let feed = Arc::new(LiveFeed::new(bearer.is_some()));
-        let mut router =
-            files().merge(live::routes(&feed)).merge(way::routes()).merge(workflows::public_routes());
-        if let Some(bearer) = bearer {
+    fn from(Dashboard { access, hidden }: Dashboard) -> Self {
+        let feed = Arc::new(LiveFeed::new(access.bearer.is_some()));
+        let viewed = live::routes(&feed).merge(way::routes(&feed)).merge(workflows::public_routes());
+        let mut router = files().merge(viewed.route_layer(Extension(access.clone())));
+        if let Some(bearer) = access.bearer {
             let guarded =
                 letters::routes(feed, hidden).merge(workflows::token_routes()).merge(pauses::token_routes());
             router = router.merge(guarded.merge(projections::token_routes()).route_layer(bearer));

@@ -4,7 +4,7 @@ use axum::Router;
 use convoke_core::{Error, Node, backend::transport::LeaveReport};
 use tokio::{net::TcpListener, sync::watch, task::JoinHandle};
 
-use crate::{Drained, ServeConfig, ServeError, serve};
+use crate::{Drained, ServeConfig, ServeError, Serving, serve};
 
 /// A node and its HTTP server, which shut down together.
 ///
@@ -16,6 +16,7 @@ pub struct ServedNode {
     address: SocketAddr,
     stop: watch::Sender<bool>,
     serving: JoinHandle<Result<Drained, ServeError>>,
+    admin: Option<(SocketAddr, JoinHandle<Result<Drained, ServeError>>)>,
 }
 
 /// A summary of the in-flight work when a node and its HTTP server shut down.
@@ -58,14 +59,46 @@ pub fn serve_node(
     config: ServeConfig,
 ) -> Result<ServedNode, Error> {
     let address = listener.local_addr().map_err(|error| Error::start(error.to_string()))?;
-    let (stop, mut stopped) = watch::channel(false);
-    let serving = serve(listener, router, config).graceful(async move {
+    let stop = watch::Sender::new(false);
+    let serving = spawn_until(serve(listener, router, config), &stop);
+    Ok(ServedNode { node, address, stop, serving, admin: None })
+}
+
+fn spawn_until(serving: Serving, stop: &watch::Sender<bool>) -> JoinHandle<Result<Drained, ServeError>> {
+    let mut stopped = stop.subscribe();
+    let serving = serving.graceful(async move {
         let _ = stopped.wait_for(|stop| *stop).await; // an error is the end as well
     });
-    Ok(ServedNode { node, address, stop, serving: tokio::spawn(serving.into_future()) })
+    tokio::spawn(serving.into_future())
 }
 
 impl ServedNode {
+    /// Serves a second router on an admin port, which only operators can reach. It stops with the first one.
+    ///
+    /// The port has its own connections, and a dashboard on it shows names and statistics without the token.
+    ///
+    /// # Errors
+    /// Returns an error if the configuration is invalid, or the listener's local address cannot be determined.
+    pub fn with_admin(
+        mut self,
+        listener: TcpListener,
+        router: Router,
+        config: ServeConfig,
+    ) -> Result<Self, Error> {
+        config.check().map_err(|error| Error::start(error.to_string()))?;
+        let mut serving = serve(listener, router, config);
+        serving.is_admin = true;
+        let address = serving.local_addr().map_err(|error| Error::start(error.to_string()))?;
+        self.admin = Some((address, spawn_until(serving, &self.stop)));
+        Ok(self)
+    }
+
+    /// The address of the [admin port](Self::with_admin), if there is one.
+    #[must_use]
+    pub fn admin_address(&self) -> Option<SocketAddr> {
+        self.admin.as_ref().map(|(address, _)| *address)
+    }
+
     /// The address at which HTTP is served.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
@@ -86,7 +119,7 @@ impl ServedNode {
     /// # Errors
     /// Returns an error after a permanent failure.
     pub async fn run_until(self, shutdown: impl Future<Output = ()>) -> Result<StopReport, Error> {
-        let Self { node, stop, mut serving, .. } = self;
+        let Self { node, stop, mut serving, admin, .. } = self;
         let id = node.id().to_owned();
         let notice = node.stop_notice();
         let mut ended = None;
@@ -109,6 +142,9 @@ impl ServedNode {
         };
         let failed = |error: &dyn std::error::Error| Error::start(error.to_string());
         let http = ended.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
+        if let Some((_, admin)) = admin {
+            admin.await.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
+        }
         Ok(StopReport { http, node: left? })
     }
 }

@@ -20,11 +20,14 @@ mod config;
 mod connection;
 mod drain;
 mod error;
+mod event_streams;
 mod eviction;
 mod limits;
+mod place;
 mod stream;
 mod tls;
 
+pub(crate) use answer::PrivatePort;
 pub use config::{ServeConfig, TlsConfig};
 pub use drain::Drained;
 pub use error::{ServeError, ServeErrorKind};
@@ -66,7 +69,7 @@ const ARRIVALS_MAX: usize = 128;
 /// # }
 /// ```
 pub fn serve(listener: TcpListener, router: Router, config: ServeConfig) -> Serving {
-    Serving { listener, router, config, shutdown: pending().boxed() }
+    Serving { listener, router, config, is_admin: false, shutdown: pending().boxed() }
 }
 
 /// A server that runs when it is awaited.
@@ -75,6 +78,7 @@ pub struct Serving {
     listener: TcpListener,
     router: Router,
     config: ServeConfig,
+    pub(crate) is_admin: bool,
     shutdown: BoxFuture<'static, ()>,
 }
 
@@ -102,12 +106,15 @@ impl Serving {
     }
 
     async fn run(self) -> Result<Drained, ServeError> {
-        let Self { listener, router, config, shutdown } = self;
+        let Self { listener, router, config, is_admin, shutdown } = self;
         config.check()?;
         let tls = config.tls.as_ref().map(tls::acceptor).transpose()?;
         let places = ConnectionPlaces::new(config.connections_max);
         let body_memory = BodyMemory::new(config.body_memory(), places.connections());
-        let answerer = RequestAnswerer::new(router, &config, body_memory);
+        let is_loopback =
+            listener.local_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback());
+        let port = (is_admin || is_loopback).then_some(PrivatePort);
+        let answerer = RequestAnswerer::new(router, &config, body_memory, port);
         let tally = Arc::new(DrainTally::default());
         let connections = Arc::new(ConnectionServer::new(&config, tls, places, answerer, Arc::clone(&tally)));
         let stage = watch::Sender::new(ServerStage::Running);

@@ -27,7 +27,7 @@ const LOG_FORMAT: &str = "CONVOKE_LOG_FORMAT";
 /// Runs an app as a complete service, with logs, HTTP endpoints and graceful shutdown.
 ///
 /// It serves `/dashboard`, `/health`, `/readyz`, `/livez` and `/metrics`. On Ctrl-C or SIGTERM, it shuts down
-/// without losing a request.
+/// without losing a request. `CONVOKE_ADMIN_LISTEN` moves `/dashboard` and `/metrics` to a port of their own.
 ///
 /// The feature `run-lean` leaves out Redis, the dashboard and the OTLP exporter, which the features `redis`, `dashboard`
 /// and `otlp` add. A setting that asks for a missing part fails the startup with an error that names the feature.
@@ -70,6 +70,7 @@ pub fn run(app: App) -> Program {
         #[cfg(feature = "cluster")]
         cluster: None,
         routes: Router::new(),
+        admin_routes: Router::new(),
         #[cfg(feature = "dashboard")]
         dashboard: dashboard(),
         version: String::new(),
@@ -89,6 +90,7 @@ pub struct Program {
     #[cfg(feature = "cluster")]
     cluster: Option<convoke_cluster::Config>,
     routes: Router<Mediator>,
+    admin_routes: Router<Mediator>,
     #[cfg(feature = "dashboard")]
     dashboard: Dashboard,
     version: String,
@@ -136,6 +138,12 @@ impl Program {
     /// Adds your HTTP routes.
     pub fn routes(mut self, routes: Router<Mediator>) -> Self {
         self.routes = routes;
+        self
+    }
+
+    /// Adds routes for operators. Like the dashboard, they move to the admin port if `CONVOKE_ADMIN_LISTEN` sets one.
+    pub fn admin_routes(mut self, routes: Router<Mediator>) -> Self {
+        self.admin_routes = routes;
         self
     }
 
@@ -203,7 +211,7 @@ impl Program {
                 );
             }
         }
-        self.routes = self.routes.merge(telemetry.metrics_route());
+        self.admin_routes = self.admin_routes.merge(telemetry.metrics_route());
         let ended = self.serve(&settings).await;
         telemetry.stop().await;
         ended
@@ -214,6 +222,9 @@ impl Program {
         let served = self.start_with(settings).await?;
         let scheme = if settings.http.tls.is_some() { "https" } else { "http" };
         let stop = signal(); // before the log line, whose reader may send one
+        if let Some(admin) = served.admin_address() {
+            info!("{service} has its admin port on {scheme}://{admin}");
+        }
         info!(node = served.node().id(), "{service} serves HTTP on {scheme}://{}", served.address());
         let report = served.run_until(stop).await?;
         info!("{service} stopped: {report}");

@@ -26,6 +26,7 @@ pub use database::DatabaseSettings;
 /// | `CONVOKE_CONFIG` | | The path of the file |
 /// | `CONVOKE_NODE` | `node` | The node's ID, which must be stable across restarts |
 /// | `CONVOKE_LISTEN` | `listen` | The HTTP listen address. Default: `0.0.0.0:$PORT` if `PORT` is set, or else `127.0.0.1:8080` |
+/// | `CONVOKE_ADMIN_LISTEN` | `admin_listen` | A second address, which then serves `/dashboard` and `/metrics` instead of the first |
 /// | `CONVOKE_DASHBOARD_TOKEN` | `dashboard_token` | The token for viewing, replaying and dropping dead letters, and for cancelling workflows, at `/dashboard`. Without it, those functions are disabled. |
 /// | `CONVOKE_NAMESPACE` | `namespace` | The environment or tenant |
 /// | `CONVOKE_PROFILE` | `profile` | The required durability: `fast`, `ha` or `strict` |
@@ -65,6 +66,8 @@ pub struct Settings {
     /// The HTTP listen address.
     #[serde(default = "default_address")]
     pub listen: String,
+    /// The address of the admin port, which then serves the dashboard and `/metrics` instead of `listen`. Default: none.
+    pub admin_listen: Option<String>,
     /// The token for viewing, replaying and dropping dead letters, and for cancelling workflows, on the dashboard.
     /// `None` disables those functions.
     #[serde(default, deserialize_with = "token")]
@@ -100,11 +103,14 @@ fn token<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Bearer>, D
 
 const PREFIX: &str = "CONVOKE_";
 const LISTEN: &str = "127.0.0.1:8080";
+/// Completes an admin address that lacks a host or a port.
+const ADMIN_LISTEN: &str = "127.0.0.1:8081";
 /// For so long after the signal, load balancers and clients with open connections learn that they should go elsewhere.
 const DRAIN_DELAY: &str = "1s";
 
 /// The variables with a name of their own, and their keys.
-const NAMED: [(&str, &str); 10] = [
+const NAMED: [(&str, &str); 11] = [
+    ("CONVOKE_ADMIN_LISTEN", "admin_listen"),
     ("CONVOKE_NODE", "node"),
     ("CONVOKE_DASHBOARD_TOKEN", "dashboard_token"),
     ("CONVOKE_ACCEPT", "accept"),
@@ -218,6 +224,9 @@ impl Settings {
         let default = address::listen(listen, LISTEN).unwrap_or_else(|_| default_address());
         settings.listen =
             address::listen(&written, &default).map_err(|why| format!("{source} is invalid: {why}"))?;
+        let admin = settings.admin_listen.as_deref().map(|written| address::listen(written, ADMIN_LISTEN));
+        settings.admin_listen =
+            admin.transpose().map_err(|why| format!("`admin_listen` is invalid: {why}"))?;
         (settings.stores.namespace, settings.lacks_namespace) = (namespace, lacks_namespace);
         settings.share_profile(reader.contains("profile"));
         settings.share_accepted();

@@ -134,8 +134,9 @@ pub struct NodeFlags {
 ///
 /// A flag without a value is a switch.
 #[rustfmt::skip]
-const FLAGS: [([&str; 3], &str); 33] = [
+const FLAGS: [([&str; 3], &str); 34] = [
     (["listen", "ADDRESS", "listen"], "The HTTP listen address. [default: 0.0.0.0:$PORT, or else 127.0.0.1:5001]"),
+    (["admin-listen", "ADDRESS", "admin_listen"], "A second address, which then serves /dashboard and /metrics"),
     (["node", "ID", "node"],
         "The node's ID. Keep it across restarts so that the node receives the events it missed. [default: the host name]"),
     (["role", "ROLE", "role"], "The node's role. [default: api]"),

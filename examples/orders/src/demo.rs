@@ -79,8 +79,8 @@ impl Demo {
             let settings = Settings::of(&[&[("node", &*node)], SETTINGS].concat()).map_err(Error::start)?;
             let app = app(repository.clone(), feed.clone(), Effects::default())
                 .on(bus.another_node(), stores.clone());
-            let routes = routes(feed, Role::Api, Guards::default(), None).merge(metrics.clone());
-            nodes.push(serve(app, routes, settings.service, listener).await?);
+            let routes = routes(feed, Role::Api, Guards::default(), None);
+            nodes.push(serve(app, routes, metrics.clone(), settings.service, listener).await?);
         }
         Ok(Self { nodes, data: flags.data.clone() })
     }

@@ -66,7 +66,7 @@ pub async fn start_on<T: Transport>(
         app = membership.join(app, orders.clone());
     }
     let cluster = membership.map(|membership| InCluster { membership, orders });
-    serve(app, routes(feed, own.role, guards, cluster).merge(metrics), service.clone(), listener).await
+    serve(app, routes(feed, own.role, guards, cluster), metrics, service.clone(), listener).await
 }
 
 /// Runs an app and its routes as a service.
@@ -76,6 +76,7 @@ pub async fn start_on<T: Transport>(
 pub async fn serve(
     app: App,
     routes: Router<Mediator>,
+    metrics: Router<Mediator>,
     settings: convoke::Settings,
     listener: TcpListener,
 ) -> Result<ServedNode, Error> {
@@ -83,6 +84,7 @@ pub async fn serve(
         .settings(settings)
         .listener(listener)
         .routes(routes)
+        .admin_routes(metrics)
         .version(env!("CARGO_PKG_VERSION"))
         .start()
         .await

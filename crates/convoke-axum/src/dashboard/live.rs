@@ -24,6 +24,7 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval, sleep, timeout},
 };
 use tracing::warn;
+use uuid::Uuid;
 
 use super::{
     figures::NodeHistories,
@@ -31,6 +32,7 @@ use super::{
     letter_summary::DeadLetterSummary,
     projections::{ProjectionFigures, read_projections},
     update::ServiceUpdate,
+    viewer::Viewer,
 };
 
 /// The most viewers that one node serves. Who came first makes room for the next one: nobody keeps others out by holding places.
@@ -80,9 +82,10 @@ where
     Mediator: FromRef<S>,
 {
     let feed = Arc::clone(feed);
-    let live = async move |State(mediator): State<Mediator>, Query(filter): Query<HandlerFilter>| {
-        events(feed.subscribe(&mediator), feed.admit(), filter.find, mediator)
-    };
+    let live =
+        async move |_: Viewer, State(mediator): State<Mediator>, Query(filter): Query<HandlerFilter>| {
+            events(feed.subscribe(&mediator), feed.admit(), filter.find, mediator)
+        };
     Router::new().route("/dashboard/live", get(live))
 }
 
@@ -132,6 +135,12 @@ impl LiveFeed {
         }
         viewers.push_back(place);
         replaced
+    }
+
+    /// The first message of the newest chain, while somebody views the updates.
+    pub(super) fn latest(&self) -> Option<Uuid> {
+        let updates = self.updates.lock().upgrade()?;
+        updates.borrow().as_ref()?.latest
     }
 
     /// Has the dead letters read again at once, because some were replayed or dropped.

@@ -24,6 +24,8 @@ const BUSIEST_MAX: usize = 20;
 /// The figures that all viewers get in one second.
 pub(super) struct ServiceUpdate {
     shared: SharedPart,
+    /// The first message of the newest chain. It is not sent, because a service may use the ID as a row's key.
+    pub(super) latest: Option<Uuid>,
     /// Handlers in trouble first, then the busiest.
     handlers: Vec<HandlerFigures>,
     /// The update for who filters nothing, written once for all of them.
@@ -44,8 +46,7 @@ struct SharedPart {
     /// `None` if the store does not respond.
     projections: Option<Vec<ProjectionFigures>>,
     flow: TrafficFlow,
-    /// The first message of the newest chain.
-    latest: Option<Uuid>,
+    has_history: bool,
 }
 
 #[derive(Serialize)]
@@ -74,6 +75,7 @@ impl ServiceUpdate {
         let (figures, handlers) = ServiceFigures::of(nodes, backlog, backlogs, &groups);
         let namespace = nodes.values().next().map(|node| node.report.namespace.clone());
         let chains = nodes.values().filter_map(|node| node.report.latest_chain);
+        let latest = chains.max_by_key(|chain| chain.latest_unix_us).map(|chain| chain.first);
         let shared = SharedPart {
             service: mediator.service().to_owned(),
             namespace: namespace.unwrap_or_default(),
@@ -84,9 +86,9 @@ impl ServiceUpdate {
             letters: groups.into_iter().take(GROUPS_MAX).collect(),
             projections,
             flow: TrafficFlow::of(nodes, now),
-            latest: chains.max_by_key(|chain| chain.latest_unix_us).map(|chain| chain.first),
+            has_history: latest.is_some(),
         };
-        Self { shared, handlers, unfiltered: OnceLock::new() }
+        Self { shared, latest, handlers, unfiltered: OnceLock::new() }
     }
 
     /// The update as JSON, with the handlers whose name or message has this text in it.

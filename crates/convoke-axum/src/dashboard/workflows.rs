@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tracing::{info, warn};
 
+use super::viewer::Viewer;
 use crate::ProblemDetails;
 
 /// The workflows on one page.
@@ -46,7 +47,8 @@ where
     Mediator: FromRef<S>,
 {
     let places = Arc::new(Semaphore::new(LISTINGS_MAX));
-    let list = async move |State(mediator): State<Mediator>,
+    let list = async move |_: Viewer,
+                           State(mediator): State<Mediator>,
                            Query(WantedPage { after }): Query<WantedPage>| {
         let Ok(_place) = places.try_acquire() else {
             let detail = "too many workflow listings on this node; try again later";

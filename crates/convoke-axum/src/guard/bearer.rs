@@ -4,7 +4,7 @@ use std::sync::Arc;
 use axum::extract::Request;
 use convoke_core::Executed;
 use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
-use http::{HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use subtle::{Choice, ConstantTimeEq};
 use tower::Layer;
@@ -56,6 +56,13 @@ where
     Ok(Bearer { tokens: Arc::new(BearerTokens(digests)) })
 }
 
+#[cfg(feature = "dashboard")]
+impl Bearer {
+    pub(crate) fn check_headers(&self, headers: &HeaderMap) -> Result<(), ProblemDetails> {
+        self.tokens.check_headers(headers)
+    }
+}
+
 impl<S> Layer<S> for Bearer {
     type Service = Guarded<S>;
 
@@ -84,7 +91,13 @@ impl BearerTokens {
 
 impl RequestCheck for BearerTokens {
     fn check(&self, request: &Request) -> Result<(), ProblemDetails> {
-        match presented(request) {
+        self.check_headers(request.headers())
+    }
+}
+
+impl BearerTokens {
+    fn check_headers(&self, headers: &HeaderMap) -> Result<(), ProblemDetails> {
+        match presented(headers) {
             Some(token) if self.contains(token) => Ok(()),
             Some(_) => Err(unauthorized("this bearer token is not valid", r#"Bearer error="invalid_token""#)),
             None => Err(unauthorized("send `Authorization: Bearer <token>`", "Bearer")),
@@ -93,8 +106,8 @@ impl RequestCheck for BearerTokens {
 }
 
 /// The token of a request with exactly one `Authorization` of the right scheme.
-fn presented(request: &Request) -> Option<&[u8]> {
-    let mut values = request.headers().get_all(AUTHORIZATION).iter();
+fn presented(headers: &HeaderMap) -> Option<&[u8]> {
+    let mut values = headers.get_all(AUTHORIZATION).iter();
     let (value, None) = (values.next()?, values.next()) else { return None };
     let (scheme, token) = value.as_bytes().split_at_checked("Bearer ".len())?;
     scheme.eq_ignore_ascii_case(b"Bearer ").then(|| token.trim_ascii())

@@ -43,7 +43,7 @@ struct ActivityState {
     write_stalls: bool,
     /// Others need the place.
     closing: bool,
-    /// The connection is no longer served here: it has ended, or was upgraded.
+    /// The connection is no longer served here: it has ended, was upgraded, or has left its place for that of a stream.
     ended: bool,
     /// The connection's task.
     waker: Option<Waker>,
@@ -243,6 +243,11 @@ impl OpenRequest {
     pub(super) fn body(&self) -> OpenBody {
         self.0.state.lock().open += 1;
         OpenBody(Arc::clone(&self.0))
+    }
+
+    /// The connection no longer has a place that closing it would free.
+    pub(super) fn left_place(&self) {
+        self.0.state.lock().ended = true;
     }
 
     /// The handler has answered; its response may go on for long. Returns `true` if the request's body was dropped before

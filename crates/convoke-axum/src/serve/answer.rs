@@ -1,16 +1,16 @@
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{ConnectInfo, DefaultBodyLimit, Request};
 use axum::response::{IntoResponse, Response};
-use convoke_core::Executed;
+use convoke_core::{Executed, Mediator};
 use futures_util::FutureExt;
-use http::header::CONNECTION;
+use http::header::{CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH};
 use http::{HeaderValue, StatusCode};
 use hyper::body::{Body as _, Incoming};
 use tokio::time::{error::Elapsed, timeout_at};
@@ -19,10 +19,20 @@ use tower::{Layer, ServiceExt};
 use super::activity::OpenRequest;
 use super::body::{BodyCut, RequestBody, ResponseBody};
 use super::config::ServeConfig;
+use super::event_streams::{StreamPlaces, files_max, invite_to_reconnect, is_of_event_source};
 use super::eviction::BodyMemory;
 use super::limits::RequestLimits;
+use super::place::ConnectionPlace;
 use crate::ProblemDetails;
+use crate::event_stream::is_event_stream;
 use crate::health::{LIVE_PATH, READY_PATH};
+
+/// How long a client waits before it asks again for a stream that had no place.
+const FULL_RETRY_SECONDS: u64 = 5;
+
+/// Marks the requests of a server that listens on loopback or on the admin port.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct PrivatePort;
 
 /// Answers requests: the router behind the limits every request has.
 #[derive(Clone)]
@@ -32,10 +42,17 @@ pub(super) struct RequestAnswerer {
     body_timeout: Duration,
     body_bytes_max: u64,
     body_memory: BodyMemory,
+    port: Option<PrivatePort>,
+    streams: Arc<StreamPlaces>,
 }
 
 impl RequestAnswerer {
-    pub(super) fn new(router: Router, config: &ServeConfig, body_memory: BodyMemory) -> Self {
+    pub(super) fn new(
+        router: Router,
+        config: &ServeConfig,
+        body_memory: BodyMemory,
+        port: Option<PrivatePort>,
+    ) -> Self {
         Self {
             // Its handlers become services now, and not once more for each request.
             router: router.with_state(()),
@@ -43,6 +60,8 @@ impl RequestAnswerer {
             body_timeout: config.body_timeout,
             body_bytes_max: config.body_bytes_max,
             body_memory,
+            port,
+            streams: StreamPlaces::new(config, files_max()),
         }
     }
 
@@ -54,9 +73,49 @@ impl RequestAnswerer {
         peer: SocketAddr,
         health_only: bool,
         open: OpenRequest,
+        place: &ConnectionPlace,
     ) -> http::Response<ResponseBody> {
+        let is_of_event_source = is_of_event_source(&request);
+        let (mut response, tenant) = {
+            let responding = pin!(self.respond(request, peer, health_only, &open));
+            Mediator::with_live_tenant(responding).await
+        };
+        if is_event_stream(response.headers()) {
+            if let Some(stream_place) = self.streams.take(tenant) {
+                open.left_place();
+                place.exchange_for(stream_place);
+            } else {
+                let detail = "too many event streams are open on this node, try again later";
+                let problem = ProblemDetails::new(StatusCode::SERVICE_UNAVAILABLE, detail)
+                    .retry_after(FULL_RETRY_SECONDS);
+                let (refusal, body) = problem.into_response().into_parts();
+                // The route's other headers stay, such as those of CORS.
+                response.headers_mut().remove(CONTENT_LENGTH);
+                response.headers_mut().remove(CONTENT_ENCODING);
+                response.headers_mut().extend(refusal.headers);
+                (*response.status_mut(), *response.body_mut()) = (refusal.status, body);
+            }
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        if is_of_event_source {
+            invite_to_reconnect(&mut response, peer.port());
+        }
+        // hyper closes the connection after an unread body, but does not announce that.
+        if open.answered() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        response.map(|body| ResponseBody::new(body, open))
+    }
+
+    async fn respond(
+        &self,
+        request: http::Request<Incoming>,
+        peer: SocketAddr,
+        health_only: bool,
+        open: &OpenRequest,
+    ) -> Response {
         let (parts, incoming) = request.into_parts();
-        let mut response = if health_only && ![LIVE_PATH, READY_PATH].contains(&parts.uri.path()) {
+        if health_only && ![LIVE_PATH, READY_PATH].contains(&parts.uri.path()) {
             if !incoming.is_end_stream() {
                 open.body().left_unread();
             }
@@ -72,12 +131,7 @@ impl RequestAnswerer {
             let response = self.handle(Request::from_parts(parts, Body::new(body)), peer, &limits).await;
             // Whatever the handler made of the error: the truth about the body goes first.
             OnceLock::get(&cut).map_or(response, |cut| refuse(*cut, &limits))
-        };
-        // hyper closes the connection after an unread body, but does not announce that.
-        if open.answered() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        response.map(|body| ResponseBody::new(body, open))
     }
 
     fn limits(&self) -> RequestLimits {
@@ -87,6 +141,9 @@ impl RequestAnswerer {
     async fn handle(&self, mut request: Request, peer: SocketAddr, limits: &RequestLimits) -> Response {
         request.extensions_mut().insert(ConnectInfo(peer));
         request.extensions_mut().insert(limits.clone());
+        if let Some(port) = self.port {
+            request.extensions_mut().insert(port);
+        }
         // axum's own 2 MB default would sit below a larger limit set here; limits set on routes still hold.
         let service = DefaultBodyLimit::disable().layer(self.router.clone());
         let handling = AssertUnwindSafe(async { service.oneshot(request).await }).catch_unwind();

@@ -53,6 +53,10 @@ pub struct ServeConfig {
     /// request body, is never closed. If none can be closed, a few extra connections are accepted for
     /// `/livez` and `/readyz` only. Default: 1024.
     pub connections_max: usize,
+    /// The maximum number of open responses with server-sent events, which do not count toward `connections_max`. A
+    /// tenant can open a live stream only while it has fewer than are free, so one tenant gets at most half. On
+    /// Linux, the limit is lowered to fit `ulimit -n`. Default: 10,000, or twice `connections_max` if that is more.
+    pub streams_max: Option<usize>,
     /// The maximum size of a request body. A larger body gets a 413 response. Default: 1 MiB.
     pub body_bytes_max: u64,
     /// The maximum total size of all partly received request bodies. At the limit, the connections whose
@@ -78,6 +82,7 @@ impl Default for ServeConfig {
             drain_delay: Duration::ZERO,
             drain_timeout: Duration::from_secs(10),
             connections_max: 1024,
+            streams_max: None,
             body_bytes_max: 1024 * 1024,
             bodies_bytes_max: 8 * 1024 * 1024,
             header_bytes_max: 16 * 1024,
@@ -144,6 +149,13 @@ impl ServeConfig {
         self
     }
 
+    /// Sets the maximum number of open responses with server-sent events.
+    #[must_use]
+    pub fn streams_max(mut self, max: usize) -> Self {
+        self.streams_max = Some(max);
+        self
+    }
+
     /// Sets the maximum size of a request body.
     #[must_use]
     pub fn body_bytes_max(mut self, max: u64) -> Self {
@@ -185,7 +197,7 @@ impl ServeConfig {
     }
 
     /// Refuses what would serve nobody, or could not be added to a clock.
-    pub(super) fn check(&self) -> Result<(), ServeError> {
+    pub(crate) fn check(&self) -> Result<(), ServeError> {
         let refuse = |text: String| Err(ServeError::new(ServeErrorKind::Config, text));
         let durations = [
             ("header_timeout", self.header_timeout),
@@ -205,6 +217,9 @@ impl ServeConfig {
         let connections_limit = Semaphore::MAX_PERMITS;
         if !(1..=connections_limit).contains(&self.connections_max) {
             return refuse(format!("connections_max must be from 1 to {connections_limit}"));
+        }
+        if self.streams_max == Some(0) {
+            return refuse("streams_max must be at least 1".to_owned());
         }
         // Pieces take more than their bytes.
         if self.bodies_bytes_max / 2 < self.body_bytes_max {

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Poll, ready};
 use std::time::Duration;
 
-use http::header::{CONNECTION, CONTENT_TYPE};
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::header::CONNECTION;
+use http::{HeaderValue, StatusCode};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -23,7 +23,9 @@ use super::answer::RequestAnswerer;
 use super::config::ServeConfig;
 use super::drain::{DrainTally, ServerStage};
 use super::eviction::ConnectionPlaces;
+use super::place::ConnectionPlace;
 use super::stream::WatchedStream;
+use crate::event_stream::is_event_stream;
 
 /// hyper refuses to work with a smaller buffer.
 const BUFFER_BYTES_MIN: usize = 8 * 1024;
@@ -148,13 +150,14 @@ impl ConnectionServer {
     {
         let PlacedConnection { peer, activity, place, health_only, mut stage } = placed;
         let draining = stage.clone();
-        let wire = WatchedStream::new(stream, Arc::clone(&activity), self.write_timeout, place);
+        let place = ConnectionPlace::new(place);
+        let wire = WatchedStream::new(stream, Arc::clone(&activity), self.write_timeout, Arc::clone(&place));
         let service = service_fn(|request| {
-            let answer = self.answerer.clone().answer(request, peer, health_only, activity.request());
+            let answer = self.answerer.clone().answer(request, peer, health_only, activity.request(), &place);
             let mut draining = draining.clone();
             async {
                 let mut answer = answer.await;
-                if is_without_end(answer.headers()) {
+                if is_event_stream(answer.headers()) {
                     // Else each stop would take as long as it may.
                     let end = async move {
                         ServerStage::after(&mut draining, ServerStage::Running).await;
@@ -213,12 +216,6 @@ impl ConnectionServer {
                 .connection_ended(activity.completed() - before, activity.phase() == ConnectionPhase::Busy);
         }
     }
-}
-
-/// Returns `true` for server-sent events.
-fn is_without_end(headers: &HeaderMap) -> bool {
-    let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
-    kind.is_some_and(|kind| kind.starts_with("text/event-stream"))
 }
 
 /// Waits until the connection has been in its phase for too long, and says in which.

@@ -5,10 +5,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::activity::ConnectionActivity;
+use super::place::ConnectionPlace;
 
 /// The time for which a closed connection goes on reading what the peer had already sent.
 const LINGER_TIME_MAX: Duration = Duration::from_secs(2);
@@ -20,7 +20,7 @@ const LINGER_READS_MAX: usize = 32;
 /// A stream under watch: it reports what arrives, gives up on a peer that takes nothing, and says goodbye
 /// in a way that lets the last answer arrive.
 ///
-/// It holds the connection's permit, so that an upgraded connection keeps counting.
+/// It holds the connection's place, so that an upgraded connection keeps counting.
 #[derive(Debug)]
 pub(super) struct WatchedStream<S> {
     stream: S,
@@ -30,7 +30,7 @@ pub(super) struct WatchedStream<S> {
     stall: Option<Pin<Box<Sleep>>>,
     stalled: bool,
     goodbye: LingeringClose,
-    _permit: OwnedSemaphorePermit,
+    _place: Arc<ConnectionPlace>,
 }
 
 #[derive(Debug)]
@@ -45,7 +45,7 @@ impl<S> WatchedStream<S> {
         stream: S,
         activity: Arc<ConnectionActivity>,
         write_timeout: Duration,
-        permit: OwnedSemaphorePermit,
+        place: Arc<ConnectionPlace>,
     ) -> Self {
         Self {
             stream,
@@ -54,7 +54,7 @@ impl<S> WatchedStream<S> {
             stall: None,
             stalled: false,
             goodbye: LingeringClose::NotYet,
-            _permit: permit,
+            _place: place,
         }
     }
 

@@ -1,6 +1,7 @@
 //! Hands the events of a key to code that listens on this node, such as an open HTTP response.
 use std::{
     any::Any,
+    cell::Cell,
     collections::{HashMap, HashSet},
     marker::PhantomData,
     sync::{Arc, Once},
@@ -26,6 +27,11 @@ const UNREAD_MAX: usize = 256;
 
 /// The service name of the handlers that feed the streams.
 const SERVICE: &str = "Live";
+
+tokio::task_local! {
+    /// The tenant of the last stream that the current HTTP request has opened.
+    static STREAM_TENANT: Cell<Option<String>>;
+}
 
 type AnyEvent = Arc<dyn Any + Send + Sync>;
 
@@ -97,11 +103,19 @@ impl Mediator {
             return Err(DeliveryError::fault(text).into());
         }
         let tenant = self.required_tenant().map_err(SendError::Invalid)?;
+        let _ = STREAM_TENANT.try_with(|noted| noted.set(tenant.clone())); // there may be no request
         let topic = Topic { event: E::NAME, tenant, key: key.to_owned() };
         let mut channels = self.node.live.channels.lock();
         let events = channels.entry(topic.clone()).or_insert_with(|| broadcast::Sender::new(UNREAD_MAX));
         let listener = Listener { mediator: self.clone(), topic, events: Some(events.subscribe()) };
         Ok(stream::unfold(listener, Listener::next::<E>).fuse().boxed())
+    }
+
+    /// Runs a future, and also returns the tenant for which it has called [`live`](Self::live). The HTTP server
+    /// counts the response against that tenant's share of streams.
+    #[doc(hidden)]
+    pub async fn with_live_tenant<T>(future: impl Future<Output = T>) -> (T, Option<String>) {
+        STREAM_TENANT.scope(Cell::default(), async { (future.await, STREAM_TENANT.with(Cell::take)) }).await
     }
 }
 

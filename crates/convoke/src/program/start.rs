@@ -1,4 +1,5 @@
 //! Connects a program to its servers, and starts its node and its HTTP server.
+use axum::Router;
 use convoke_axum::{ServedNode, fallbacks, health_routes, serve_node};
 use convoke_core::{App, BoxFuture, Error, Stores, health::Finding, wiring::BuildError};
 use tokio::net::TcpListener;
@@ -18,7 +19,11 @@ impl Program {
         // A port that is taken is found before anything is connected.
         let listener = match self.listener {
             Some(listener) => listener,
-            None => bind(&settings.listen).await?,
+            None => bind(&settings.listen, "CONVOKE_LISTEN").await?,
+        };
+        let admin_listener = match &settings.admin_listen {
+            Some(address) => Some(bind(address, "CONVOKE_ADMIN_LISTEN").await?),
+            None => None,
         };
         let app = settings.apply_to(self.app);
         if let Some(stores) = app.given_stores().cloned() {
@@ -42,21 +47,27 @@ impl Program {
         };
         // A process that is rejected must leave the tables of the running nodes as they are.
         let node = app.build().map_err(|error| with_remedy(error, settings))?.start_after(migrations).await?;
-        let router = self.routes;
+        let admin = self.admin_routes;
         #[cfg(feature = "dashboard")]
-        let router = router.merge(match &settings.dashboard_token {
+        let admin = admin.merge(match &settings.dashboard_token {
             Some(token) => self.dashboard.allow(token.clone()),
             None => self.dashboard,
         });
-        let router = router.merge(health_routes(self.version));
-        let router = fallbacks(router).with_state(node.mediator());
-        serve_node(node, listener, router, settings.http.clone())
+        let (health, mediator) = (health_routes(self.version), node.mediator());
+        let complete =
+            |router: Router<_>| fallbacks(router.merge(health.clone())).with_state(mediator.clone());
+        let http = settings.http.clone();
+        match admin_listener {
+            None => serve_node(node, listener, complete(self.routes.merge(admin)), http),
+            Some(admin_listener) => serve_node(node, listener, complete(self.routes), http.clone())?
+                .with_admin(admin_listener, complete(admin), http),
+        }
     }
 }
 
-async fn bind(address: &str) -> Result<TcpListener, Error> {
+async fn bind(address: &str, variable: &str) -> Result<TcpListener, Error> {
     TcpListener::bind(address).await.map_err(|error| {
-        Error::start(format!("cannot listen on {address} ({error}): set CONVOKE_LISTEN to another address"))
+        Error::start(format!("cannot listen on {address} ({error}): set {variable} to another address"))
     })
 }
 

@@ -70,7 +70,7 @@ fn every_flag_reaches_its_setting() {
          --nats-storage-max 2GiB --nats-replicas 3 --redis redis://r --redis-ca ra --database postgres://d \
          --tls-cert tc --tls-key tk --bearer-token t --bearer-token-file tf --dashboard-token dt --rate-limit 9 \
          --trusted-proxies 10.0.0.7 --drain-delay 250ms --effects-url http://e --cluster --raft-port 7 \
-         --peers n=h:1:2 --raft-state rs --cluster-preset wan --cluster-secret s",
+         --peers n=h:1:2 --raft-state rs --cluster-preset wan --cluster-secret s --admin-listen :2",
         &[],
     );
     let Settings { service, own } = settings;
@@ -78,6 +78,7 @@ fn every_flag_reaches_its_setting() {
         (&*service.listen, service.node.as_deref(), &*service.namespace),
         ("0.0.0.0:1", Some("n"), "ns")
     );
+    assert_eq!(service.admin_listen.as_deref(), Some("0.0.0.0:2"));
     let (nats, redis) = (service.nats.expect("it is set"), service.redis.expect("it is set"));
     assert_eq!((nats.profile, redis.profile, own.role), (Profile::Strict, Profile::Strict, Role::Worker));
     assert_eq!((&*nats.urls[0], nats.accept.join(" ")), ("nats://n:1", "a b c".to_owned()));

@@ -25,6 +25,15 @@ async function askForToken(wrong) {
   return await asked($("ask")) ? field.value : undefined;
 }
 
+/** Fetches what viewers may see, with the token if it is known. */
+export const view = (path, signal) => fetch(`dashboard/${path}`, { signal, headers: token ? { authorization: `Bearer ${token}` } : {} });
+
+/** Asks for the token after a view was refused, and resolves to whether one was entered. */
+export async function signIn() {
+  token = await askForToken(token !== undefined);
+  return token !== undefined;
+}
+
 /** Sends a GET, or a POST if there is a body. */
 export async function call(path, body) {
   for (let wrong = false; ; wrong = true) {

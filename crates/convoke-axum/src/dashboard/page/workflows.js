@@ -1,12 +1,12 @@
 // Waiting workflows, a page at a time. Their keys, and cancelling, need the token.
 import { html, useEffect, useRef, useState } from "./preact.js";
 import { span } from "./pictures.js";
-import { call, confirmed } from "./token.js";
+import { call, confirmed, view } from "./token.js";
 
 const REFRESH_EVERY = 5000;
 
 async function withoutKeys(after) {
-  const answer = await fetch(`dashboard/workflows?after=${after}`), result = await answer.json();
+  const answer = await view(`workflows?after=${after}`), result = await answer.json();
   if (!answer.ok) throw new Error(result.detail);
   return result;
 }

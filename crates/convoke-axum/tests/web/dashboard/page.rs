@@ -308,3 +308,23 @@ async fn the_error_of_a_projection_is_shown_after_the_token() {
     browser.says("projections", projections::ERROR).await;
     look(&browser, "projections").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_closed_dashboard_opens_after_the_token() {
+    let Some(browser) = Browser::start_or_skip("a_closed_dashboard_opens_after_the_token").await else {
+        return;
+    };
+    let node = convoke::App::new("shop").edition(2027).start().await.expect("it starts");
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let url = format!("http://{}/dashboard", listener.local_addr().expect("an address"));
+    // axum's server does not say that the port is on loopback, so it counts as public.
+    tokio::spawn(axum::serve(listener, router(node.mediator(), with_token())).into_future());
+    browser.open(&url).await;
+    for (question, token) in [("the token", "another"), ("Wrong token", TOKEN)] {
+        browser.says("why", question).await;
+        for key in token.chars().chain([Browser::ENTER]) {
+            browser.press(key).await;
+        }
+    }
+    browser.says("answer", "All is well.").await;
+}

@@ -134,16 +134,23 @@ async fn the_letters_of_a_node_that_is_gone_stay_and_can_be_replayed_here() {
 }
 
 #[tokio::test]
-async fn without_the_token_no_content_and_no_error_leaves_the_node() {
+async fn without_the_token_no_id_no_content_and_no_error_leaves_the_node() {
     let shop = Shop::open().await;
     let router = router(shop.mediator(), with_token());
     place(&shop.mediator(), 3).await;
     let update = update(&router, "", needs_somebody).await;
-    let (first, last, latest) =
-        (&update["letters"][0]["first"], &update["letters"][0]["last"], &update["latest"]);
+    let (first, last) = (&update["letters"][0]["first"], &update["letters"][0]["last"]);
     let letters = format!("/dashboard/letters?first={first}&last={last}");
-    let way = format!("/dashboard/way?id={}", latest.as_str().expect("there is a chain"));
-    let told = [update.to_string(), get(&router, &way).await, get(&router, &letters).await].concat();
+    let mut live = ask(&router, "GET", "/dashboard/live", None, &Value::Null).await;
+    while next_update(&mut live).await.expect("the node runs")["has_history"] != true {}
+    let runs = text(ask(&router, "GET", "/dashboard/way", Some(TOKEN), &Value::Null).await).await;
+    let runs: Value = serde_json::from_str(&runs).expect("JSON");
+    let id = runs[0]["id"].as_str().expect("a token holder gets the newest ID");
+    let (newest, named) =
+        (get(&router, "/dashboard/way").await, get(&router, &format!("/dashboard/way?id={id}")).await);
+    assert!(newest.contains("Mails::confirm") && named.contains("Mails::confirm"), "{newest} {named}");
+    let told = [update.to_string(), newest, named, get(&router, &letters).await].concat();
+    assert!(!told.contains(id), "{told}");
     assert!(
         told.contains("Mails::confirm") && !told.contains(ERROR) && !told.contains("a customer"),
         "{told}"
@@ -288,4 +295,22 @@ async fn open_pages_do_not_hold_up_a_stop() {
         .await
         .expect("the stream ends before the next update would come");
     running.await.expect("no panic").expect("it stops");
+}
+
+#[tokio::test]
+async fn in_edition_2027_a_public_port_shows_nothing_without_the_token() {
+    let node = App::new("shop").edition(2027).start().await.expect("it starts");
+    let way = "/dashboard/way?id=00000000-0000-0000-0000-000000000001";
+    for path in ["/dashboard/live", way, "/dashboard/workflows"] {
+        for (dashboard, token, status) in [
+            (dashboard(), None, 403),
+            (with_token(), None, 401),
+            (with_token(), Some("another"), 401),
+            (with_token(), Some(TOKEN), 200),
+            (dashboard().public(), None, 200),
+        ] {
+            let response = ask(&router(node.mediator(), dashboard), "GET", path, token, &Value::Null).await;
+            assert_eq!(response.status(), status, "{path} with {token:?}");
+        }
+    }
 }

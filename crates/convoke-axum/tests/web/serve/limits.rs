@@ -327,3 +327,26 @@ async fn a_client_that_takes_nothing_of_its_answer_is_given_up() {
     }
     assert!(started.elapsed() >= SHORT);
 }
+
+#[tokio::test]
+async fn event_streams_have_their_own_limit_and_a_browser_beyond_it_is_told_to_reconnect() {
+    let server = Server::start(ServeConfig::default().connections_max(1).streams_max(3)).await;
+    let ask = async |accept: &str| {
+        let mut client = Client::connect(server.address).await;
+        client.send(format!("GET /events HTTP/1.1\r\nhost: a\r\naccept: {accept}\r\n\r\n")).await;
+        (client.answer().await, client)
+    };
+    let mut open = Vec::new();
+    for _ in 0..3 {
+        let (answer, client) = ask("*/*").await;
+        assert_eq!(answer.status, 200);
+        open.push(client);
+    }
+    Client::get(server.address, "/").await.expect_ok("hello");
+    ask("*/*").await.0.expect_problem(503);
+    let (answer, _) = ask("text/event-stream").await;
+    assert!(answer.status == 200 && answer.head.contains("content-type: text/event-stream"), "{answer:?}");
+    assert!(answer.body.starts_with(b": 503 Service Unavailable\nretry: "), "{answer:?}");
+    open.pop();
+    convoke_testing::eventually("a place is free", async || ask("*/*").await.0.status == 200).await;
+}

@@ -14,6 +14,11 @@ use crate::{
 pub const GATHER_FOR: Duration = Duration::from_millis(500);
 
 impl Mediator {
+    /// Returns the [edition](crate::App::edition) that the app has chosen, if any.
+    pub fn edition(&self) -> Option<u16> {
+        self.node.config.edition.is_2027().then_some(2027)
+    }
+
     /// Collects a report from every node of this service.
     ///
     /// Over NATS this takes 500 ms. Nodes that do not reply in that time are omitted.

@@ -18,7 +18,9 @@ async fn start(role: Role, guards: Guards) -> ServedNode {
         (EventFeed::default(), Settings::of(&[("node", "node1")]).expect("they are right").service);
     settings.nats = None;
     let app = app(Arc::new(InProcessOrders::default()), feed.clone(), Effects::default());
-    serve(app, routes(feed, role, guards, None), settings, listener).await.expect("it starts")
+    serve(app, routes(feed, role, guards, None), axum::Router::new(), settings, listener)
+        .await
+        .expect("it starts")
 }
 
 async fn status(running: &ServedNode, method: Method, path: &str, token: Option<&str>) -> u16 {
