@@ -40,9 +40,10 @@ use crate::{
         report::{Backlogs, NodeAnswer, NodeInspector, NodeQuestion},
         stores::Stores,
         transport::{
-            BrokerPauses, Cancellation, Capability, Consume, ConsumeSpec, DelayedPage, EventRange,
-            EventReader, Incoming, LeaveReport, NodeIdentity, Outgoing, ReadEvent, Receipt, Response, Serve,
-            ServeSpec, Settled, Subscription, Transport, TransportError, TransportErrorKind, TransportHealth,
+            BrokerPauses, Cancellation, Capability, Consume, ConsumeSpec, DelayedCommand, DelayedPage,
+            EventRange, EventReader, Incoming, LeaveReport, NodeIdentity, Outgoing, ReadEvent, Receipt,
+            Response, Serve, ServeSpec, Settled, Subscription, Transport, TransportError, TransportErrorKind,
+            TransportHealth,
         },
     },
     base::sync::Mutex,
@@ -300,6 +301,18 @@ impl Transport for InProcess {
         }
         let page = self.bus.scheduled.lock().page(after, limit);
         Box::pin(std::future::ready(Ok(page)))
+    }
+
+    fn find_delayed(
+        &self,
+        id: Uuid,
+        by: Instant,
+    ) -> BoxFuture<'_, Result<Option<DelayedCommand>, TransportError>> {
+        if let Some(table) = self.table() {
+            return Box::pin(table.find_delayed(id, by));
+        }
+        let found = self.bus.scheduled.lock().find(&id).cloned();
+        Box::pin(std::future::ready(Ok(found)))
     }
 
     fn enqueue_copy(

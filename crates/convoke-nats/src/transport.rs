@@ -24,9 +24,9 @@ use convoke_core::{
         pairing::BrokerPairing,
         sync::Mutex,
         transport::{
-            BrokerPauses, Cancellation, Capability, Consume, ConsumeSpec, DelayedPage, EventRange,
-            EventReader, LeaveReport, NodeIdentity, Outgoing, ReadEvent, Receipt, Response, Serve, ServeSpec,
-            TransportError, TransportErrorKind, TransportHealth,
+            BrokerPauses, Cancellation, Capability, Consume, ConsumeSpec, DelayedCommand, DelayedPage,
+            EventRange, EventReader, LeaveReport, NodeIdentity, Outgoing, ReadEvent, Receipt, Response,
+            Serve, ServeSpec, TransportError, TransportErrorKind, TransportHealth,
         },
     },
     codec::Codec,
@@ -400,6 +400,13 @@ impl convoke_core::backend::transport::Transport for Transport {
     }
     fn cancel(&self, id: Uuid, deadline: Instant) -> BoxFuture<'_, Result<bool, TransportError>> {
         Box::pin(self.cancel_job(id, deadline))
+    }
+    fn find_delayed(
+        &self,
+        id: Uuid,
+        by: Instant,
+    ) -> BoxFuture<'_, Result<Option<DelayedCommand>, TransportError>> {
+        Box::pin(self.find_job(id, by))
     }
     fn enqueue_copy(
         &self,

@@ -193,6 +193,24 @@ pub trait Transport: Any + Send + Sync {
         let text = "this transport cannot list delayed commands";
         Box::pin(std::future::ready(Err(TransportError::new(TransportErrorKind::Refused, text))))
     }
+    /// Returns the command with this ID, if it is not due yet. The default searches all [`delayed`](Self::delayed) commands.
+    fn find_delayed(
+        &self,
+        id: Uuid,
+        by: Instant,
+    ) -> BoxFuture<'_, Result<Option<DelayedCommand>, TransportError>> {
+        Box::pin(async move {
+            let mut next = Some(0);
+            while let Some(after) = next {
+                let page = self.delayed(after, SEARCH_PAGE, by).await?;
+                if let Some(found) = page.commands.into_iter().find(|command| command.envelope.id() == id) {
+                    return Ok(Some(found));
+                }
+                next = page.next;
+            }
+            Ok(None)
+        })
+    }
     /// Like [`enqueue`](Self::enqueue), for a delayed command that has an idempotency key. All copies of a job have the same
     /// `job`. The receipt also reports a duplicate if an earlier copy is still delayed. The default ignores `job`.
     fn enqueue_copy(
@@ -384,3 +402,6 @@ pub enum TransportHealth {
     /// The transport has failed permanently. The node should stop with this message.
     Failed(String),
 }
+
+/// The delayed commands that a search reads in one call.
+const SEARCH_PAGE: usize = 32;

@@ -34,6 +34,7 @@ pub use call::{Call, Replied, Sending};
 pub use enqueue::{Enqueue, Enqueued};
 use own_dead_letters::OwnDeadLetters;
 pub use publish::Publish;
+pub(crate) use viewer::Viewer;
 
 /// The time that a call may take when it wants more than a clock can tell.
 const TIMEOUT_MAX: std::time::Duration = std::time::Duration::from_hours(24 * 365);
@@ -149,12 +150,15 @@ impl Mediator {
     /// Cancels a delayed command, and every other delayed copy with its idempotency key.
     ///
     /// Returns `false` if the ID does not exist, or if the command or one of its copies is already due or has started.
+    /// For a mediator with a tenant or a caller, the commands of others do not exist.
     ///
     /// # Errors
     /// Returns `Unavailable` or `TimedOut` if the broker does not respond within `request_timeout`.
     pub async fn cancel(&self, id: Uuid) -> Result<bool, SendError<Never>> {
         let deadline = self.deadline(Instant::now(), self.node.config.request_timeout);
-        let cancelled = tokio::time::timeout_at(deadline, self.node.cancel_delayed(id, deadline)).await;
+        let viewer = self.viewer();
+        let cancelled =
+            tokio::time::timeout_at(deadline, self.node.cancel_delayed(id, &viewer, deadline)).await;
         Ok(cancelled.map_err(|_| DeliveryError::TimedOut)?.map_err(DeliveryError::from)?)
     }
 

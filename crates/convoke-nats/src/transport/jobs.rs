@@ -6,7 +6,9 @@ use std::{
 };
 
 use async_nats::datetime;
-use convoke_core::backend::transport::{Cancellation, Outgoing, Receipt, TransportError, TransportErrorKind};
+use convoke_core::backend::transport::{
+    Cancellation, DelayedCommand, Outgoing, Receipt, TransportError, TransportErrorKind,
+};
 use futures_util::future::try_join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -99,6 +101,17 @@ impl Transport {
             Ok(Purged { purged }) => Ok(purged > 0),
             Err(error) => Err(self.unanswered(error)),
         }
+    }
+
+    pub(super) async fn find_job(
+        &self,
+        id: Uuid,
+        by: Instant,
+    ) -> Result<Option<DelayedCommand>, TransportError> {
+        let names = self.names()?;
+        let stream = StreamReader::new(&self.server.requests, names.stream(StreamSource::Due));
+        let stored = stream.last(&names.schedule(id), by).await.map_err(|error| self.unread(error))?;
+        Ok(stored.and_then(|stored| delayed::command(names, &stored)))
     }
 
     pub(super) async fn cancel_job_copies(

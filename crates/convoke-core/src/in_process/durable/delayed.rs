@@ -53,6 +53,21 @@ impl DurableBus {
         Ok(DelayedPage::new(commands, continues_after(&page, limit)))
     }
 
+    pub(in crate::in_process) async fn find_delayed(
+        &self,
+        id: Uuid,
+        by: Instant,
+    ) -> Result<Option<DelayedCommand>, TransportError> {
+        Ok(self.delayed_row(id, by).await?.as_ref().and_then(command))
+    }
+
+    async fn delayed_row(&self, id: Uuid, by: Instant) -> Result<Option<QueueRow>, TransportError> {
+        if !self.settings.store.is_held_by_caller() {
+            within(by, self.write_deferred()).await?;
+        }
+        Ok(self.read(RowQuery::Id(id), PAGE_MAX, by).await?.into_iter().find(is_ahead))
+    }
+
     pub(in crate::in_process) async fn cancel(
         &self,
         id: Uuid,
@@ -60,11 +75,7 @@ impl DurableBus {
         by: Instant,
     ) -> Result<Cancellation, TransportError> {
         let is_deferred = self.settings.store.is_held_by_caller();
-        if !is_deferred {
-            within(by, self.write_deferred()).await?;
-        }
-        let found = self.read(RowQuery::Id(id), PAGE_MAX, by).await?;
-        let Some(job) = found.into_iter().find(is_ahead) else { return Ok(Cancellation::Missed) };
+        let Some(job) = self.delayed_row(id, by).await? else { return Ok(Cancellation::Missed) };
         let mut copies = if with_copies && !job.tag.is_empty() {
             self.read(RowQuery::Tagged { tag: &job.tag, skip: 0 }, PAGE_MAX, by).await?
         } else {

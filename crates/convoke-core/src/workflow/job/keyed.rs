@@ -16,7 +16,7 @@ use crate::{
         transport::{Cancellation, Outgoing, Receipt, TransportError, TransportErrorKind},
     },
     base::log_limit::LogLimit,
-    runtime::{node::NodeInner, shared::NodeShared},
+    runtime::{mediator::Viewer, node::NodeInner, shared::NodeShared},
 };
 
 /// The longest time that `enqueue` and `cancel` wait for a store. They need only the broker, so they then go on without.
@@ -86,11 +86,20 @@ impl NodeInner {
         Ok(self.stores.idempotency.fingerprint(key).await?.is_some_and(|stored| !own.contains(&stored)))
     }
 
-    /// Removes a delayed job with all its delayed copies. Returns `false` if there is none, or if another copy is due or has
+    /// Removes a delayed job with all its delayed copies. Returns `false` if the viewer has none, or if another copy is due or has
     /// started.
-    pub(crate) async fn cancel_delayed(&self, id: Uuid, deadline: Instant) -> Result<bool, TransportError> {
+    pub(crate) async fn cancel_delayed(
+        &self,
+        id: Uuid,
+        viewer: &Viewer,
+        deadline: Instant,
+    ) -> Result<bool, TransportError> {
         let was_moving = self.is_moving.load(Ordering::SeqCst);
-        let job = match self.transport.cancel_copies(id, deadline).await? {
+        let is_own = viewer.is_operator()
+            || self.transport.find_delayed(id, deadline).await?.is_some_and(|job| viewer.sees(&job.envelope));
+        let cancelled =
+            if is_own { self.transport.cancel_copies(id, deadline).await? } else { Cancellation::Missed };
+        let job = match cancelled {
             Cancellation::Missed if was_moving => {
                 let text = "the job may not have moved from the database to the broker yet";
                 return Err(TransportError::new(TransportErrorKind::Unavailable, text));
