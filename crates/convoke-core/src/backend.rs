@@ -21,6 +21,8 @@ pub(crate) mod stores;
 pub mod trace;
 pub mod transport;
 
+#[doc(hidden)]
+pub use self::dead_letter::DeadLetterUsage;
 pub use crate::base::{address, backoff, duration, size, sync, telemetry, text};
 // For Convoke's own backends. Not part of the API.
 #[doc(hidden)]

@@ -18,7 +18,10 @@ use async_nats::{Message, StatusCode};
 use bytes::Bytes;
 use convoke_core::{
     BoxFuture,
-    backend::transport::{TransportError, TransportErrorKind},
+    backend::{
+        DeadLetterUsage,
+        transport::{TransportError, TransportErrorKind},
+    },
     dead_letter::{DEAD_LETTER_PAGE_MAX, DeadLetterFilter, DeadLetterPage, ReplayOutcome, StoredDeadLetter},
 };
 use futures_util::StreamExt;
@@ -30,7 +33,10 @@ use crate::{
         error::Error,
         subjects::{self, NodeSubjects},
     },
-    jetstream::api::{self, ApiError},
+    jetstream::{
+        api::{self, ApiError},
+        stream_reader::StreamReader,
+    },
     server::ServerAccess,
     wire::{self, dead_letter_headers},
 };
@@ -305,6 +311,12 @@ impl convoke_core::dead_letter::DeadLetters for DeadLetters {
     }
     fn discard(&self, number: u64, by: Instant) -> BoxFuture<'_, Result<bool, TransportError>> {
         Box::pin(self.take_away(number, by))
+    }
+    fn usage(&self, by: Instant) -> BoxFuture<'_, Result<Option<DeadLetterUsage>, TransportError>> {
+        Box::pin(async move {
+            let usage = StreamReader::new(&self.server.requests, self.stream.clone()).usage(None, by).await?;
+            Ok(Some(DeadLetterUsage { used: usage.state.bytes, max: usage.bytes_max(), in_bytes: true }))
+        })
     }
 }
 

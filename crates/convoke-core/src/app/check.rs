@@ -81,7 +81,7 @@ pub(super) fn build(mut app: App) -> Result<Built, BuildError> {
     let infos: Vec<&HandlerInfo> = app.registry.handlers.iter().map(|h| &h.info).collect();
     problems.extend(twice_handled(&infos));
     problems.extend(misplaced_options(&infos));
-    problems.extend(invalid_limits(&infos));
+    problems.extend(invalid_limits(&infos, app.tenant_header.is_some()));
     problems.extend(without_cluster(&app, &infos));
     problems.extend(bad_singletons(&app));
     problems.extend(shared_names());
@@ -298,7 +298,7 @@ fn misplaced_options(infos: &[&HandlerInfo]) -> Vec<String> {
     problems
 }
 
-fn invalid_limits(infos: &[&HandlerInfo]) -> Vec<String> {
+fn invalid_limits(infos: &[&HandlerInfo], has_tenants: bool) -> Vec<String> {
     let mut problems = Vec::new();
     for HandlerInfo { title, at, kind, options, limits, read, .. } in infos {
         if *kind == MessageKind::Event
@@ -309,8 +309,13 @@ fn invalid_limits(infos: &[&HandlerInfo]) -> Vec<String> {
                 "`{title}` at {at} sets `rate` or `exclusive`, but every node handles the event: add a `group`"
             ));
         }
-        if limits.rate.is_some_and(|(runs, period)| runs == 0 || period.is_zero() || period > RATE_PERIOD_MAX)
-        {
+        if limits.rate_per_tenant.is_some() && !has_tenants {
+            problems.push(format!(
+                "`{title}` at {at} sets `rate_per_tenant`, but the app has no tenants: call `App::tenant`, or use `rate`"
+            ));
+        }
+        let mut rates = limits.rate.into_iter().chain(limits.rate_per_tenant);
+        if rates.any(|(runs, period)| runs == 0 || period.is_zero() || period > RATE_PERIOD_MAX) {
             problems
                 .push(format!("`{title}` at {at} has an invalid rate: use at least 1 run in at most 24 h"));
         }

@@ -255,6 +255,24 @@ pub trait DeadLetters: Send + Sync {
     }
     /// Deletes a dead letter permanently. Returns `false` if the number does not exist.
     fn discard(&self, number: u64, by: Instant) -> BoxFuture<'_, Result<bool, TransportError>>;
+    /// Returns how full the store is, or `None` if it never evicts a dead letter.
+    #[doc(hidden)]
+    fn usage(&self, by: Instant) -> BoxFuture<'_, Result<Option<DeadLetterUsage>, TransportError>> {
+        let _ = by;
+        Box::pin(std::future::ready(Ok(None)))
+    }
+}
+
+/// How full a store of dead letters is. It evicts the oldest beyond `max`.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub struct DeadLetterUsage {
+    /// What the dead letters take.
+    pub used: u64,
+    /// What they may take.
+    pub max: u64,
+    /// True if both count bytes, and false if they count dead letters.
+    pub in_bytes: bool,
 }
 
 /// The maximum number of dead letters on one page.

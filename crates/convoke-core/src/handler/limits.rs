@@ -13,18 +13,28 @@ use std::time::Duration;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HandlerLimits {
     pub(crate) rate: Option<(u32, Duration)>,
+    pub(crate) rate_per_tenant: Option<(u32, Duration)>,
     pub(crate) exclusive: Option<&'static str>,
 }
 
 impl HandlerLimits {
     /// No limits.
-    pub const NONE: Self = Self { rate: None, exclusive: None };
+    pub const NONE: Self = Self { rate: None, rate_per_tenant: None, exclusive: None };
 
     /// Starts at most `runs` runs per `period`, evenly spaced. Retries count, and waiting is not an attempt.
     #[doc(alias = "rate limit", alias = "throttle")]
     #[must_use]
     pub const fn rate(mut self, runs: u32, period: Duration) -> Self {
         self.rate = Some((runs, period));
+        self
+    }
+
+    /// Gives each [tenant](crate::App::tenant) a [`rate`](Self::rate) of its own, so that one tenant's backlog does not delay
+    /// another's jobs. If you also set `rate`, it limits all tenants together, and they take turns.
+    #[doc(alias = "fairness", alias = "noisy neighbor")]
+    #[must_use]
+    pub const fn rate_per_tenant(mut self, runs: u32, period: Duration) -> Self {
+        self.rate_per_tenant = Some((runs, period));
         self
     }
 

@@ -26,8 +26,8 @@ use crate::{
     BoxFuture,
     backend::{
         dead_letter::{
-            DEAD_LETTER_PAGE_MAX, DeadLetter, DeadLetterFilter, DeadLetterPage, DeadLetters, Replay,
-            ReplayOutcome, StoredDeadLetter,
+            DEAD_LETTER_PAGE_MAX, DeadLetter, DeadLetterFilter, DeadLetterPage, DeadLetterUsage, DeadLetters,
+            Replay, ReplayOutcome, StoredDeadLetter,
         },
         parking::ParkingKey,
         transport::{Consume, ConsumeSpec, Settled, Subscription, TransportError, TransportErrorKind},
@@ -372,6 +372,10 @@ impl Drop for BusReplayer {
 pub(super) struct DeadLetterAdmin(pub(super) Arc<BusHub>);
 
 impl DeadLetters for DeadLetterAdmin {
+    fn usage(&self, _: Instant) -> BoxFuture<'_, Result<Option<DeadLetterUsage>, TransportError>> {
+        let used = self.0.letters.lock().kept.len() as u64;
+        Box::pin(async move { Ok(Some(DeadLetterUsage { used, max: DEAD_MAX as u64, in_bytes: false })) })
+    }
     fn list<'a>(
         &'a self,
         filter: &'a DeadLetterFilter,

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::{sync::Notify, time::sleep};
 
 use super::{
@@ -16,7 +17,7 @@ use super::{
 };
 use crate::{
     backend::transport::{
-        Consume, ConsumeSpec, Outgoing, Receipt, Settled, TransportError, TransportErrorKind,
+        Consume, ConsumeSpec, InFlightWindow, Outgoing, Receipt, Settled, TransportError, TransportErrorKind,
     },
     base::sync::Mutex,
 };
@@ -104,6 +105,8 @@ struct JobReader {
     consume: Arc<dyn Consume>,
     /// Applies to each type, so that the backlog of one delays no other.
     in_flight_max: usize,
+    /// The types whose limit rises while their jobs wait behind a busy key or tenant.
+    windows: HashMap<&'static str, InFlightWindow>,
     in_flight: Arc<JobsInFlight>,
 }
 
@@ -120,13 +123,16 @@ pub(super) fn start(
     consume: Arc<dyn Consume>,
 ) {
     let id = bus.reader_id();
+    let windows = spec.names.iter().filter_map(|name| Some((*name, consume.job_window(name)?))).collect();
     let mut queues = bus.jobs.queues.lock();
     for name in spec.names {
         queues.readers.entry(name).or_default().insert(id, membership.identity.service.clone());
     }
     drop(queues);
     let (bus, membership, in_flight_max) = (bus.clone(), membership.clone(), spec.in_flight_max.max(1));
-    tokio::spawn(JobReader { bus, membership, id, consume, in_flight_max, in_flight: Arc::default() }.run());
+    tokio::spawn(
+        JobReader { bus, membership, id, consume, in_flight_max, windows, in_flight: Arc::default() }.run(),
+    );
 }
 
 impl JobReader {
@@ -135,16 +141,21 @@ impl JobReader {
         while self.membership.is_here() {
             let mut stored = pin!(self.bus.stored.notified());
             stored.as_mut().enable(); // before the look, so that no command is missed
-            let mut lacks_room = false;
-            if let Some((name, sequence, underway)) = self.take(&mut lacks_room) {
+            let (mut lacks_room, mut full) = (false, Vec::new());
+            if let Some((name, sequence, underway)) = self.take(&mut lacks_room, &mut full) {
                 self.hand_over(name, sequence, underway);
                 tokio::task::consume_budget().await;
                 continue;
+            }
+            let mut widened = FuturesUnordered::new();
+            for (window, extra) in full {
+                widened.push(window.wider_than(extra));
             }
             tokio::select! {
                 biased;
                 () = &mut left => return,
                 () = stored => {}
+                Some(()) = widened.next() => {}
                 () = self.in_flight.settled.notified() => {}
                 () = async { sleep(ASK_EVERY).await }, if lacks_room => {}
             }
@@ -152,13 +163,20 @@ impl JobReader {
     }
 
     /// Takes the oldest command that this node may run. It leaves what it handed back to other readers, if there are any.
-    /// Sets `lacks_room` if the consumer declined one.
-    fn take(&self, lacks_room: &mut bool) -> Option<(&'static str, u64, [PendingItem; 2])> {
+    /// Sets `lacks_room` if the consumer declined one, and adds the windows that are `full`, with their extra places.
+    fn take<'a>(
+        &'a self,
+        lacks_room: &mut bool,
+        full: &mut Vec<(&'a InFlightWindow, usize)>,
+    ) -> Option<(&'static str, u64, [PendingItem; 2])> {
         let mut queues = self.bus.jobs.queues.lock();
         let mut in_flight = self.in_flight.by_name.lock();
         let candidates = queues.waiting.iter().filter_map(|(name, queue)| {
             let readers = queues.readers.get(name).filter(|readers| readers.contains_key(&self.id))?;
-            if in_flight.get(name).is_some_and(|count| *count >= self.in_flight_max) {
+            let window = self.windows.get(name).map(|window| (window, window.extra()));
+            let limit = self.in_flight_max.saturating_add(window.map_or(0, |(_, extra)| extra));
+            if in_flight.get(name).is_some_and(|count| *count >= limit) {
+                full.extend(window);
                 return None;
             }
             if self.consume.job_room(name) == Some(0) {

@@ -15,6 +15,7 @@ mod forwarded;
 mod key_order;
 mod lanes;
 mod leader_only;
+mod limited_jobs;
 mod node_run;
 mod parking;
 mod policy;
@@ -22,6 +23,7 @@ mod republished;
 mod retry;
 mod service;
 mod survival;
+mod tenant_room;
 mod work;
 
 use std::{collections::HashMap, sync::Arc, task::Poll};
@@ -106,13 +108,19 @@ impl ConsumerHandlers {
             Subscription::View => (Tracking::View, Policy::VIEWS),
             Subscription::Jobs => (Tracking::Jobs, Policy::JOBS),
         };
-        if !policy.is_job {
+        if policy.is_job {
+            handlers.values().flatten().for_each(limited_jobs::count_waiting);
+        } else {
             StreamGaps::register(&node.identity.node, &subscription);
         }
         let lanes = EventLanes::new(&node, &subscription, &handlers);
         let retries = RetryLoop { node: node.clone(), policy, repeats_until: 0.into() };
-        let dead_letters =
-            DeadLetterWriter { node: node.clone(), subscription: subscription.clone(), policy };
+        let dead_letters = DeadLetterWriter {
+            node: node.clone(),
+            subscription: subscription.clone(),
+            policy,
+            room: tenant_room::TenantRoom::default(),
+        };
         let (order, viewed) = (KeyOrder::default(), republished::ViewedEvents::default());
         Self { node, subscription, tracking, policy, handlers, order, viewed, lanes, retries, dead_letters }
     }
@@ -163,8 +171,17 @@ impl ConsumerHandlers {
             Err(failed) => return Box::pin(self.skip_unreadable(arrived, failed)).await,
         };
         let _unfinished = UnfinishedWork::count(&works);
-        self.lanes.turn(&mut ticket, &arrived.incoming).await;
+        let limits = works.first().and_then(limited_jobs::limits_of);
+        if limits.is_none() {
+            self.lanes.turn(&mut ticket, &arrived.incoming).await;
+        }
         let stopping = match &*works {
+            [work] if let Some(limits) = limits => {
+                matches!(
+                    Box::pin(limited_jobs::handle(self, limits, work, &mut ticket)).await,
+                    WorkDone::Stopping
+                )
+            }
             [work] => matches!(self.handle(work, ticket.key()).await, WorkDone::Stopping),
             works => self.handle_all(works, ticket.key()).await,
         };

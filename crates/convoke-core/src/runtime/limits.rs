@@ -3,22 +3,31 @@
 //! Both are claims in the idempotency store, so they work on every store and use the store's clock.
 mod exclusive;
 mod rate;
+mod tenant_lanes;
 
-use std::{any::Any, sync::Arc, time::Duration};
+use std::{
+    any::Any,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
+use futures_util::FutureExt as _;
 use jiff::Timestamp;
 use tracing::warn;
 use uuid::Uuid;
 
 use crate::{
-    backend::store::{Claim, ClaimKey},
+    backend::{
+        store::{Claim, ClaimKey},
+        transport::Incoming,
+    },
     base::sync::Mutex,
     handler::behavior::Delivery,
     message::{MessageKind, error::DeliveryError},
     runtime::{
         claim::{Grant, NoTurn, Turn, Waiter},
         dispatch::HandlerInfo,
-        node::NodeInner,
+        node::{NodeInner, WaitCause, WaitingEvents},
         tenant::tenant_key,
     },
     schedule::{Occurrences, Tick},
@@ -27,11 +36,19 @@ use crate::{
 pub(crate) use exclusive::{ExclusiveKey, ExclusiveKeys};
 pub(crate) use rate::INTERVAL_MIN;
 use rate::Rate;
+pub(crate) use tenant_lanes::TenantLane;
+use tenant_lanes::TenantLanes;
+
+/// The size from which a table of keys or tenants is swept.
+const SWEEP_FROM: usize = 64;
 
 /// A handler's limits on one node.
 pub(crate) struct SharedLimits {
     rate: Option<Rate>,
     exclusive: Option<&'static str>,
+    tenants: TenantLanes,
+    /// The handler's jobs that wait behind their key or tenant. Empty if nothing separates its jobs.
+    pub(crate) waiting: OnceLock<Arc<WaitingEvents>>,
     schedule: Option<Occurrences>,
     /// When this node last started a run of the schedule.
     last_tick_run: Mutex<Option<Timestamp>>,
@@ -56,12 +73,45 @@ impl SharedLimits {
         let exclusive = info.limits.exclusive;
         let schedule =
             exclusive.and(info.options.schedule).and_then(|schedule| Occurrences::of(schedule.times).ok());
-        (rate.is_some() || exclusive.is_some()).then_some(Self {
+        let per_tenant = info.limits.rate_per_tenant;
+        (rate.is_some() || per_tenant.is_some() || exclusive.is_some()).then(|| Self {
             rate,
+            tenants: TenantLanes::new(subject, per_tenant),
+            waiting: OnceLock::new(),
             exclusive,
             schedule,
             last_tick_run: Mutex::default(),
         })
+    }
+
+    /// Returns `true` if some of the handler's messages can run while others wait for a limit.
+    pub(crate) fn separates(&self) -> bool {
+        self.exclusive.is_some() || self.has_tenant_rate()
+    }
+
+    pub(crate) fn has_tenant_rate(&self) -> bool {
+        self.tenants.rate.is_some()
+    }
+
+    pub(crate) fn lane(&self, node: &NodeInner, tenant: Option<&str>) -> Arc<TenantLane> {
+        self.tenants.lane(tenant, node.config.in_flight_max)
+    }
+
+    /// Waits behind the messages of the same key or tenant. Meanwhile, a job takes no place from the other jobs of its type.
+    pub(crate) async fn wait_in_line<T>(
+        &self,
+        incoming: &Incoming,
+        cause: impl FnOnce() -> WaitCause,
+        turn: impl Future<Output = T>,
+    ) -> T {
+        let mut turn = std::pin::pin!(turn);
+        if let Some(output) = turn.as_mut().now_or_never() {
+            return output;
+        }
+        match self.waiting.get() {
+            Some(waiting) => Box::pin(waiting.wait(incoming, 0, cause(), turn)).await,
+            None => turn.await,
+        }
     }
 
     /// Takes the message's exclusive key, and leaves it in the context.
@@ -77,7 +127,7 @@ impl SharedLimits {
         };
         let asked = self.schedule.is_some().then(|| cx.node_inner().transport.timestamp());
         let key = tenant_key(cx.tenant_if_any(), body.key().unwrap_or_default());
-        let key = ExclusiveKey::take(&cx.at, name, &key, waiter).await?;
+        let key = ExclusiveKey::take(cx, name, &key, waiter).await?;
         if asked.is_some_and(|asked| !self.may_run_tick(delivery, asked)) {
             cx.log(|| {
                 warn!("a scheduled run was skipped: the previous run lasted until the next one was due")

@@ -66,6 +66,9 @@ struct ConsumerSession<'a> {
     backlog: VecDeque<(Incoming, u64)>,
     /// The places that waiting events had added to the window at the last pull.
     extra: usize,
+    /// True if the latest job had used up a third of its deliveries. Each restart counts one for every job that the node has
+    /// read, so the window then stops widening, and the rest of the backlog keeps the deliveries that it has left.
+    is_worn: bool,
     /// True if the session ended at an event of a newer release.
     met_newer: bool,
 }
@@ -123,6 +126,7 @@ impl<'a> ConsumerSession<'a> {
             noted: (0, Instant::now()),
             lacks: None,
             extra: 0,
+            is_worn: false,
             met_newer: false,
             backlog: VecDeque::new(),
         }
@@ -137,14 +141,15 @@ impl<'a> ConsumerSession<'a> {
         let mut ticks = interval_at(Instant::now() + self.tick, self.tick);
         let mut progressed = Instant::now();
         let mut leaving = pin!(self.consumer.told_to_end());
-        let window = self.consumer.consume.window().filter(|_| self.consumer.source == StreamSource::Events);
+        let window = self.window();
         loop {
             // Not in the branch of the ticks, which a steady flow of events can starve.
             if progressed.elapsed() >= self.ack_wait / 4 {
                 progressed = Instant::now();
                 progress::tell(self.consumer, &self.cursor.flight);
             }
-            self.extra = window.as_ref().map_or(0, InFlightWindow::extra);
+            let extra = window.as_ref().map_or(0, InFlightWindow::extra);
+            self.extra = if self.is_worn { extra.min(self.extra) } else { extra };
             let room = self.job_room();
             match &self.lacks {
                 Some(name) if self.cursor.flight.len() == 0 => return SessionEnd::Lacks(name.clone()),
@@ -167,7 +172,7 @@ impl<'a> ConsumerSession<'a> {
                     return SessionEnd::HandedBack;
                 },
                 place = self.consumer.settling.place(), if !self.backlog.is_empty() => self.hand_over_next(place),
-                () = widened(window.as_ref(), self.extra), if self.pull.outstanding() == 0 => {}
+                () = widened(window.as_ref(), self.extra), if self.pull.outstanding() == 0 && !self.is_worn => {}
                 () = async { sleep(ASK_EVERY).await }, if room == Some(0) => {}
                 found = &mut self.lookup => found.iter().for_each(|found| self.looked_up(found)),
                 changed = link.changed() => {
@@ -188,6 +193,16 @@ impl<'a> ConsumerSession<'a> {
                     }
                 }
             }
+        }
+    }
+
+    /// The window that widens while messages wait.
+    fn window(&self) -> Option<InFlightWindow> {
+        let EventConsumer { consume, source, spec, .. } = self.consumer;
+        match source {
+            StreamSource::Events => consume.window(),
+            StreamSource::Jobs | StreamSource::Due => consume.job_window(spec.names.first()?),
+            _ => None,
         }
     }
 

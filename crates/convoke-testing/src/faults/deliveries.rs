@@ -126,6 +126,10 @@ impl Consume for FaultyDeliveries {
         self.inner.window()
     }
 
+    fn job_window(&self, name: &str) -> Option<InFlightWindow> {
+        self.inner.job_window(name)
+    }
+
     fn job_room(&self, name: &str) -> Option<usize> {
         self.inner.job_room(name)
     }

@@ -42,7 +42,8 @@ pub(crate) struct Options {
 
 const KNOWN: &str = "`#[handler]` knows `group = \"..\"`, `view`, `projection = \"..\"`, `reads = \"..\"`, \
     `fresh`, `every_node`, `unordered`, `reuses_events`, `leader`, `leader = \"reject\"`, \
-    `timeout = \"2s\"`, `concurrency = 8`, `rate = \"10/s\"`, `exclusive = \"account\"`, `on_store_error = \"proceed\"`, \
+    `timeout = \"2s\"`, `concurrency = 8`, `rate = \"10/s\"`, `rate_per_tenant = \"10/s\"`, \
+    `exclusive = \"account\"`, `on_store_error = \"proceed\"`, \
     `attempts = 3`, `backoff = \"1s\"`, `on_dead = \"park\"`, `every = \"15m\"`, \
     `every = \"1d\", at = \"00:10\"`, `cron = \"10 0 * * 1-5\"`, `zone = \"Europe/Berlin\"`, `missed = \"skip\"` \
     and `crate = \"..\"`";
@@ -120,7 +121,7 @@ impl Options {
             }
             "projection" | "reads" | "fresh" => self.read_model.take(option)?,
             "every_node" | "unordered" | "reuses_events" => self.intent.take(option)?,
-            "rate" | "exclusive" => self.limits.take(option)?,
+            "rate" | "rate_per_tenant" | "exclusive" => self.limits.take(option)?,
             "every" | "at" | "cron" | "zone" | "missed" => self.schedule.take(option)?,
             "idempotent" => {
                 return Err(option.error(

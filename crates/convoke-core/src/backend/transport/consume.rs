@@ -63,6 +63,12 @@ pub trait Consume: Send + Sync + 'static {
     fn window(&self) -> Option<InFlightWindow> {
         None
     }
+    /// Returns the window of the enqueued commands with this wire name, if the consumer widens it while they wait behind a
+    /// busy key or tenant. Add its [`extra`](InFlightWindow::extra) places to your limit. A wrapper forwards this method.
+    fn job_window(&self, name: &str) -> Option<InFlightWindow> {
+        let _ = name;
+        None
+    }
     /// Returns how many more enqueued commands with this wire name the consumer can use now, or `None` if only
     /// [`ConsumeSpec::in_flight_max`] limits them. A wrapper forwards this method.
     ///
@@ -107,7 +113,7 @@ pub struct ConsumeSpec {
     /// The wire names to subscribe to.
     pub names: Vec<&'static str>,
     /// The maximum number of unsettled events passed to [`Consume`]. For enqueued commands, the limit applies
-    /// to each wire name. [`Consume::window`] can raise it.
+    /// to each wire name. [`Consume::window`] and [`Consume::job_window`] can raise it.
     pub in_flight_max: usize,
 }
 

@@ -91,6 +91,10 @@ impl DurableBus {
             self.spawn(self.clone().poll(membership.clone()));
         }
         for (queue, names) in queues {
+            let window = match names.first() {
+                Some(name) if queue.starts_with(JOB) || queue.starts_with(TIMER) => consume.job_window(name),
+                _ => consume.window(),
+            };
             let reader = QueueReader {
                 bus: self.clone(),
                 membership: membership.clone(),
@@ -98,7 +102,7 @@ impl DurableBus {
                 queue: queue.clone(),
                 names,
                 in_flight_max: spec.in_flight_max.max(1),
-                window: consume.window(),
+                window,
                 running: JoinSet::new(),
                 taken: BTreeSet::new(),
                 settled: Vec::new(),

@@ -3,7 +3,9 @@ use std::sync::Arc;
 
 use tracing::error;
 
-use super::{ArrivedMessage, GiveUp, HandlerWork, Policy, WorkDone, retry::RunsEnded};
+use super::{
+    ArrivedMessage, GiveUp, HandlerWork, Policy, WorkDone, retry::RunsEnded, tenant_room::TenantRoom,
+};
 use crate::{
     backend::{
         dead_letter::DeadLetter,
@@ -26,6 +28,7 @@ pub(super) struct DeadLetterWriter {
     /// Is stored in each dead letter, so that a replay returns to this subscription.
     pub(super) subscription: Subscription,
     pub(super) policy: Policy,
+    pub(super) room: TenantRoom,
 }
 
 impl DeadLetterWriter {
@@ -74,7 +77,10 @@ impl DeadLetterWriter {
         let letter = self.letter(arrived, handler, errors, attempts);
         let store = |by| self.node.transport.dead_letter(letter.clone(), by);
         let node = &self.node.identity.node;
-        let number = match self.node.until_answered(STORE, store).await {
+        let room = Box::pin(self.room.make(&self.node, &letter)).await;
+        let stored = self.node.until_answered(STORE, store).await;
+        drop(room);
+        let number = match stored {
             Ok(number) => number,
             Err(Unanswered::Stopping) => return WorkDone::Stopping,
             // An event stays in its stream, and nacking a flood of them would hold up the readable ones.

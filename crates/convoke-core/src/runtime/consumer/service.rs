@@ -130,6 +130,10 @@ impl Consume for ConsumerService {
         self.0.lanes.window()
     }
 
+    fn job_window(&self, name: &str) -> Option<InFlightWindow> {
+        Some(self.0.handlers.get(name)?.first()?.endpoint.limits()?.waiting.get()?.window())
+    }
+
     fn job_room(&self, name: &str) -> Option<usize> {
         let endpoint = &self.0.handlers.get(name)?.first()?.endpoint;
         let declines = endpoint.is_unready(&self.0.node) || endpoint.yields_jobs.load(Ordering::Relaxed);

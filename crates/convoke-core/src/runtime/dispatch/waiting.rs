@@ -1,11 +1,8 @@
 //! The wait before a run: for a slot, for the rate, and for its exclusive key.
-use std::{pin::pin, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
-use tokio::{
-    sync::MutexGuard,
-    time::{timeout, timeout_at},
-};
+use tokio::time::{timeout, timeout_at};
 
 use super::{HandlerEndpoint, admission::Permit};
 use crate::{
@@ -14,7 +11,8 @@ use crate::{
     runtime::{
         claim::Waiter,
         context::Context,
-        limits::{INTERVAL_MIN, KeyTurn},
+        limits::{INTERVAL_MIN, KeyTurn, SharedLimits, TenantLane},
+        node::WaitCause,
     },
 };
 
@@ -53,11 +51,7 @@ impl HandlerEndpoint {
         waiter: Waiter,
     ) -> Result<Option<Permit<'_>>, DeliveryError> {
         let cx = &*delivery.cx;
-        let first_in_line = match waiter {
-            Waiter::Stream => Some(self.turnstile.lock().await),
-            Waiter::Caller(_) => None,
-        };
-        let permit = self.wait_for_slot_and_rate(cx, first_in_line).await?;
+        let permit = self.wait_for_slot_and_rate(cx, matches!(waiter, Waiter::Stream)).await?;
         let Some(limits) = &self.limits else { return Ok(Some(permit)) };
         let mut key = pin!(limits.take_key(delivery, waiter));
         if let Ok(turn) = timeout(INTERVAL_MIN, &mut key).await {
@@ -65,43 +59,81 @@ impl HandlerEndpoint {
         }
         drop(permit);
         match (key.await?, cx.exclusive.get()) {
-            (KeyTurn::Run, Some(key)) => key.outlast(self.wait_for_slot_and_rate(cx, None)).await.map(Some),
+            (KeyTurn::Run, Some(key)) => key.outlast(self.wait_for_slot_and_rate(cx, false)).await.map(Some),
             _ => Ok(None),
         }
     }
 
-    /// The rate comes second, so that runs start as soon as it allows them.
-    async fn wait_for_slot_and_rate(
-        &self,
-        cx: &Context,
-        first_in_line: Option<MutexGuard<'_, ()>>,
-    ) -> Result<Permit<'_>, DeliveryError> {
+    /// The handler's rate comes after the slot, so that runs start as soon as it allows them. A tenant's rate comes first,
+    /// so that its backlog holds nothing that other tenants need. A run that `queues` waits behind the stored messages.
+    async fn wait_for_slot_and_rate(&self, cx: &Context, queues: bool) -> Result<Permit<'_>, DeliveryError> {
+        let (lane, mut _tenant_turn) = (cx.paced_lane(), None);
+        if let Some(lane) = &lane {
+            let paced = async {
+                let turn = lane.turn(cx, queues).await;
+                unless_cancelled(cx, lane.pace(cx, cx.waiter())).await.map(|()| turn)
+            };
+            _tenant_turn = Some(Box::pin(paced).await?);
+        }
+        let first_in_line = if queues { Some(self.turnstile.lock().await) } else { None };
         let permit = self.gate.next_run().await;
         let Some(limits) = &self.limits else { return Ok(permit) };
-        let mut paced = pin!(async move {
+        let paced = async move {
             let _first_in_line = first_in_line;
             limits.pace(cx.node_inner(), cx.waiter()).await
-        });
-        if let Some(paced) = paced.as_mut().now_or_never() {
-            return paced.map(|()| permit);
-        }
-        // A cancelled job leaves without using the rate. The check runs during the wait, so a slow store does not hold up the line.
-        tokio::try_join!(paced, async { cx.check_not_cancelled().await.map_err(DeliveryError::Faulted) })?;
-        Ok(permit)
+        };
+        unless_cancelled(cx, paced).await.map(|()| permit)
+    }
+
+    pub(crate) fn limits(&self) -> Option<&SharedLimits> {
+        self.limits.as_deref()
     }
 }
 
+/// A cancelled job leaves without using a rate. The check runs during the wait, so a slow store does not hold up the line.
+async fn unless_cancelled(
+    cx: &Context,
+    paced: impl Future<Output = Result<(), DeliveryError>>,
+) -> Result<(), DeliveryError> {
+    let mut paced = pin!(paced);
+    if let Some(paced) = paced.as_mut().now_or_never() {
+        return paced;
+    }
+    tokio::try_join!(paced, async { cx.check_not_cancelled().await.map_err(DeliveryError::Faulted) })
+        .map(drop)
+}
+
 impl Context {
-    /// Waits for the handler's rate again if the run was held up for longer than the rate's interval, so that runs
+    /// Waits for the handler's rates again if the run was held up for longer than their intervals, so that runs
     /// which waited for a connection do not start in a burst.
     #[doc(hidden)]
     pub async fn keep_rate_after(&self, waited: Duration) -> Result<(), DeliveryError> {
-        match &self.endpoint().limits {
-            Some(limits) if limits.is_late(waited) => {
-                Box::pin(limits.pace(self.node_inner(), self.waiter())).await
-            }
-            _ => Ok(()),
+        let Some(limits) = &self.endpoint().limits else { return Ok(()) };
+        if let Some(lane) = self.paced_lane().filter(|lane| lane.is_late(waited)) {
+            Box::pin(lane.pace(self, self.waiter())).await?;
         }
+        if limits.is_late(waited) {
+            Box::pin(limits.pace(self.node_inner(), self.waiter())).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits behind the messages of the same key or tenant, as [`SharedLimits::wait_in_line`] does.
+    pub(crate) async fn wait_in_line<T>(
+        &self,
+        cause: impl FnOnce() -> WaitCause,
+        turn: impl Future<Output = T>,
+    ) -> T {
+        match self.endpoint().limits().zip(self.incoming()) {
+            Some((limits, incoming)) => limits.wait_in_line(incoming, cause, turn).await,
+            None => turn.await,
+        }
+    }
+
+    /// The lane of the message's tenant, if the handler has a rate per tenant.
+    fn paced_lane(&self) -> Option<Arc<TenantLane>> {
+        let limits = self.endpoint().limits().filter(|limits| limits.has_tenant_rate())?;
+        Some(limits.lane(self.node_inner(), self.tenant_if_any()))
     }
 
     fn waiter(&self) -> Waiter {

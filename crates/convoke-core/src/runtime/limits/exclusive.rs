@@ -6,19 +6,17 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
+use super::SWEEP_FROM;
 use crate::{
     backend::store::{ClaimHolder, ClaimKey, StoreError},
     base::sync::Mutex,
     message::{error::DeliveryError, outcome::Fault},
     runtime::{
         claim::{Lease, Waiter},
-        dispatch::EndpointServer,
-        node::NodeInner,
+        context::Context,
+        node::{NodeInner, WaitCause},
     },
 };
-
-/// The size from which the table of keys is swept.
-const SWEEP_FROM: usize = 64;
 
 /// How long a node may pass a key from one of its runs to the next before it lets other nodes try.
 const KEEP_MAX: Duration = Duration::from_secs(2);
@@ -84,16 +82,18 @@ pub(crate) struct ExclusiveKey {
 
 impl ExclusiveKey {
     pub(super) async fn take(
-        server: &EndpointServer,
+        cx: &Context,
         name: &str,
         message_key: &str,
         waiter: Waiter,
     ) -> Result<Self, DeliveryError> {
-        let node = server.node.clone();
+        let node = cx.at.node.clone();
         let key = Arc::new(node.limit_key("exclusive", &format!("{name} {message_key}")));
         let line = node.exclusive_keys.line(&key.key);
         let stored = match waiter {
-            Waiter::Stream => Some(line.turnstile.lock().await),
+            Waiter::Stream => {
+                Some(cx.wait_in_line(|| WaitCause::Key(message_key.into()), line.turnstile.lock()).await)
+            }
             Waiter::Caller(_) => None,
         };
         let mut turn = line.turn.clone().lock_owned().await;
@@ -105,7 +105,7 @@ impl ExclusiveKey {
         let grant = node.claim_limit(&key, node.config.lease, waiter).await?;
         *turn = streak.or(Some(Streak { since: grant.since, released: grant.since }));
         let first_in_line = Some((line, turn));
-        let lease = node.leases.hold(key.clone(), grant, server.endpoint.timeout);
+        let lease = node.leases.hold(key.clone(), grant, cx.endpoint().timeout);
         Ok(Self { node, key, holder: grant.holder, lease, first_in_line })
     }
 

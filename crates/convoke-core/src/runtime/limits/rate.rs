@@ -58,6 +58,11 @@ impl Rate {
         }
     }
 
+    /// Returns `true` if this node may still start runs under its lease, or is asking for one.
+    pub(super) fn is_held(&self) -> bool {
+        self.turn.try_lock().map_or(true, |turn| turn.as_ref().is_some_and(|turn| Instant::now() < turn.ends))
+    }
+
     /// Waits until another run may start.
     pub(super) async fn wait(&self, node: &NodeInner, waiter: Waiter) -> Result<(), DeliveryError> {
         let mut held = self.turn.lock().await;

@@ -1,4 +1,4 @@
-//! Counts the events that wait for their key or their handler, and lets the transport read past them.
+//! Counts the events and jobs that wait for their key, their handler or their tenant's turn, and lets the transport read past them.
 use std::{
     collections::{HashMap, hash_map::Entry},
     fmt,
@@ -20,6 +20,8 @@ use crate::{
 
 /// The window widens only while an event has waited this long. A subscription that keeps up therefore reads no further ahead.
 const OVERDUE_AFTER: Duration = Duration::from_millis(250);
+/// The same for jobs. It is shorter, because a backlog of quick jobs also delays the job behind it.
+const JOB_OVERDUE_AFTER: Duration = Duration::from_millis(25);
 /// The least that a waiting event counts for. It covers the event's task and envelope.
 const EVENT_BYTES_MIN: usize = 4096;
 /// The most that waiting events may add to a node's checkpoint. The NATS store accepts 512 KiB, including the running events.
@@ -27,11 +29,14 @@ const CHECKPOINT_BYTES_MAX: usize = 400 * 1024;
 /// The most characters of a key that health and the log show.
 const KEY_CHARS_MAX: usize = 100;
 
-/// The waiting events of one subscription.
+/// The waiting events of one subscription, or the waiting jobs of one command type.
 #[derive(Debug)]
 pub(crate) struct WaitingEvents {
     /// The subscription, as health names it.
     label: String,
+    /// What health calls the messages.
+    noun: &'static str,
+    overdue_after: Duration,
     window: InFlightWindow,
     /// The places that the window always has beyond `in_flight_max`.
     lookahead: usize,
@@ -57,6 +62,8 @@ pub(crate) enum WaitCause {
     Key(Arc<str>),
     /// This handler has no free slot.
     Handler(Arc<str>),
+    /// Earlier jobs of this tenant are waiting for a limit.
+    Tenant(Arc<str>),
 }
 
 /// Counts a wait until it is dropped.
@@ -84,13 +91,37 @@ impl NodeBacklogs {
             Subscription::Group(group) => format!("group {group}"),
             _ => "node handlers".to_owned(),
         };
+        self.insert(label, ("events", OVERDUE_AFTER), config, compete)
+    }
+
+    /// Adds the queue of a command type.
+    pub(crate) fn add_jobs(&self, command: &str, config: &Config) -> Arc<WaitingEvents> {
+        self.insert(format!("`{command}`"), ("jobs", JOB_OVERDUE_AFTER), config, false)
+    }
+
+    fn insert(
+        &self,
+        label: String,
+        (noun, overdue_after): (&'static str, Duration),
+        config: &Config,
+        compete: bool,
+    ) -> Arc<WaitingEvents> {
         let (in_flight_max, bytes_max) = (config.in_flight_max, config.waiting_bytes_max);
         let lookahead = if compete && bytes_max > 0 { in_flight_max } else { 0 };
         let (window, tally, log) =
             (InFlightWindow::new(in_flight_max), Mutex::default(), LogLimit::default());
         window.set_extra(lookahead);
-        let waiting =
-            Arc::new(WaitingEvents { label, window, lookahead, in_flight_max, bytes_max, tally, log });
+        let waiting = Arc::new(WaitingEvents {
+            label,
+            noun,
+            overdue_after,
+            window,
+            lookahead,
+            in_flight_max,
+            bytes_max,
+            tally,
+            log,
+        });
         self.0.lock().push(waiting.clone());
         waiting
     }
@@ -118,7 +149,7 @@ impl WaitingEvents {
     ) -> T {
         let mut counted = self.count(incoming, checkpoint_bytes);
         let mut ready = pin!(ready);
-        if let Ok(output) = timeout(OVERDUE_AFTER, &mut ready).await {
+        if let Ok(output) = timeout(self.overdue_after, &mut ready).await {
             return output;
         }
         counted.become_overdue(cause);
@@ -166,8 +197,9 @@ impl WaitingEvents {
     fn problem(&self, tally: &WaitingTally) -> Option<String> {
         let largest = tally.overdue.iter().max_by_key(|(_, (_, bytes))| *bytes);
         let (cause, (events, _)) = largest.filter(|_| self.is_full(tally))?;
+        let noun = self.noun;
         Some(format!(
-            "{}: {events} events are waiting for {cause}, and other events are delayed because `waiting_bytes_max` is \
+            "{}: {events} {noun} are waiting for {cause}, and other {noun} are delayed because `waiting_bytes_max` is \
              reached",
             self.label
         ))
@@ -230,6 +262,7 @@ impl fmt::Display for WaitCause {
         match self {
             Self::Key(key) => write!(f, "the key {:?}", key.chars().take(KEY_CHARS_MAX).collect::<String>()),
             Self::Handler(handler) => write!(f, "the handler `{handler}`"),
+            Self::Tenant(tenant) => write!(f, "the tenant `{tenant}`"),
         }
     }
 }

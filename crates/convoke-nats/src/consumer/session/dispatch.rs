@@ -57,6 +57,8 @@ impl ConsumerSession<'_> {
             return Some(end);
         }
         let DeliveryInfo { sequence, deliveries, stored, .. } = delivery;
+        self.is_worn =
+            self.cursor.window.is_some() && deliveries > i64::from(consumer.config.deliveries_max / 3).max(1);
         if consumer.partitions != ConsumerPartitions::All
             && !self.is_for_this_member(&message, &ack, &delivery)
         {

@@ -12,16 +12,18 @@ const PERIOD_MS_MAX: u64 = 86_400_000;
 pub(super) struct Limits {
     /// Runs, and their period in milliseconds.
     rate: Option<(u32, u64)>,
+    rate_per_tenant: Option<(u32, u64)>,
     exclusive: Option<LitStr>,
 }
 
 impl Limits {
     pub(super) fn take(&mut self, option: &Opt<'_>) -> syn::Result<()> {
-        if option.name == "rate" {
-            let value = option.string("rate = \"10/s\"")?;
+        if option.name != "exclusive" {
+            let value = option.string(&format!("{} = \"10/s\"", option.name))?;
             let text =
                 "a rate is a number of runs per period of at most a day: `10/s`, `500/m`, `1000/h` or `1/5s`";
-            self.rate = Some(rate(&value.value()).ok_or_else(|| Error::new(value.span(), text))?);
+            let limit = if option.name == "rate" { &mut self.rate } else { &mut self.rate_per_tenant };
+            *limit = Some(rate(&value.value()).ok_or_else(|| Error::new(value.span(), text))?);
         } else {
             let name = option.string("exclusive = \"account\"")?;
             if !is_name(&name.value()) {
@@ -38,9 +40,12 @@ impl Limits {
     pub(super) fn value(&self, root: &Root) -> Option<TokenStream> {
         let rate =
             self.rate.map(|(runs, ms)| quote!(.rate(#runs, #root::__private::Duration::from_millis(#ms))));
+        let per_tenant = self
+            .rate_per_tenant
+            .map(|(runs, ms)| quote!(.rate_per_tenant(#runs, #root::__private::Duration::from_millis(#ms))));
         let exclusive = self.exclusive.as_ref().map(|name| quote!(.exclusive(#name)));
-        (rate.is_some() || exclusive.is_some())
-            .then(|| quote!(#root::wiring::HandlerLimits::NONE #rate #exclusive))
+        (rate.is_some() || per_tenant.is_some() || exclusive.is_some())
+            .then(|| quote!(#root::wiring::HandlerLimits::NONE #rate #per_tenant #exclusive))
     }
 }
 
