@@ -3,7 +3,7 @@ use std::{sync::Arc, time::Duration};
 
 use axum::{
     Json, Router,
-    extract::{FromRef, Query, State},
+    extract::{FromRef, Query},
     routing::{get, post},
 };
 use convoke_core::{
@@ -17,7 +17,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::{hidden::HiddenFields, letter_summary::DeadLetterCause, live::LiveFeed};
+use super::{hidden::HiddenFields, letter_summary::DeadLetterCause, live::LiveFeed, viewer::Operator};
 use crate::ProblemDetails;
 
 /// The letters of a group that are shown.
@@ -78,12 +78,12 @@ where
     Mediator: FromRef<S>,
 {
     let hidden = Arc::new(hidden);
-    let look = async move |State(mediator): State<Mediator>, Query(range): Query<LetterRange>| {
+    let look = async move |Operator(mediator): Operator, Query(range): Query<LetterRange>| {
         DeadLetterActions::of(&mediator, range).await?.look(&hidden).await.map(Json)
     };
     let act = |action| {
         let feed = Arc::clone(&feed);
-        async move |State(mediator): State<Mediator>, Json(range): Json<LetterRange>| {
+        async move |Operator(mediator): Operator, Json(range): Json<LetterRange>| {
             let result = DeadLetterActions::of(&mediator, range).await?.act(action).await;
             feed.look_at_letters();
             result.map(Json)

@@ -8,7 +8,7 @@ use std::{
 
 use axum::{
     Router,
-    extract::{FromRef, Query, State},
+    extract::{FromRef, Query},
     response::{IntoResponse, Response, Sse, sse},
     routing::get,
 };
@@ -32,7 +32,7 @@ use super::{
     letter_summary::DeadLetterSummary,
     projections::{ProjectionFigures, read_projections},
     update::ServiceUpdate,
-    viewer::Viewer,
+    viewer::{Operator, Viewer},
 };
 
 /// The most viewers that one node serves. Who came first makes room for the next one: nobody keeps others out by holding places.
@@ -82,10 +82,9 @@ where
     Mediator: FromRef<S>,
 {
     let feed = Arc::clone(feed);
-    let live =
-        async move |_: Viewer, State(mediator): State<Mediator>, Query(filter): Query<HandlerFilter>| {
-            events(feed.subscribe(&mediator), feed.admit(), filter.find, mediator)
-        };
+    let live = async move |_: Viewer, Operator(mediator): Operator, Query(filter): Query<HandlerFilter>| {
+        events(feed.subscribe(&mediator), feed.admit(), filter.find, mediator)
+    };
     Router::new().route("/dashboard/live", get(live))
 }
 

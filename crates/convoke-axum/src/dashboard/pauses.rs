@@ -1,14 +1,14 @@
 //! The routes that pause and resume handlers. Reasons are free text, so only token holders see them.
 use axum::{
     Json, Router,
-    extract::{FromRef, State},
+    extract::FromRef,
     routing::{get, post},
 };
 use convoke_core::Mediator;
 use serde::Deserialize;
 use tracing::info;
 
-use super::workflows::problem;
+use super::{viewer::Operator, workflows::problem};
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -24,11 +24,11 @@ where
     S: Clone + Send + Sync + 'static,
     Mediator: FromRef<S>,
 {
-    let list = async |State(mediator): State<Mediator>| {
+    let list = async |Operator(mediator): Operator| {
         info!("the reasons for pauses were viewed on the dashboard");
         mediator.pauses().list().await.map(Json).map_err(|error| problem(&error))
     };
-    let pause = async |State(mediator): State<Mediator>, Json(wanted): Json<WantedHandler>| {
+    let pause = async |Operator(mediator): Operator, Json(wanted): Json<WantedHandler>| {
         mediator
             .pauses()
             .pause(&wanted.handler, &wanted.reason)
@@ -36,7 +36,7 @@ where
             .map(Json)
             .map_err(|error| problem(&error))
     };
-    let resume = async |State(mediator): State<Mediator>, Json(wanted): Json<WantedHandler>| {
+    let resume = async |Operator(mediator): Operator, Json(wanted): Json<WantedHandler>| {
         mediator.pauses().resume(&wanted.handler).await.map(Json).map_err(|error| problem(&error))
     };
     Router::new()

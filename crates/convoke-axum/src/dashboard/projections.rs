@@ -1,11 +1,7 @@
 //! The service's projections. An error can quote application data, so only token holders see its text.
 use std::time::Duration;
 
-use axum::{
-    Json, Router,
-    extract::{FromRef, State},
-    routing::get,
-};
+use axum::{Json, Router, extract::FromRef, routing::get};
 use convoke_core::{
     Mediator, StatusCode,
     backend::{
@@ -17,6 +13,7 @@ use serde::Serialize;
 use tokio::{sync::watch, time::sleep};
 use tracing::{debug, info, warn};
 
+use super::viewer::Operator;
 use crate::ProblemDetails;
 
 const READ_EVERY: Duration = Duration::from_secs(1);
@@ -79,7 +76,7 @@ where
     S: Clone + Send + Sync + 'static,
     Mediator: FromRef<S>,
 {
-    let with_errors = async |State(mediator): State<Mediator>| {
+    let with_errors = async |Operator(mediator): Operator| {
         let all = list(&mediator).await.map_err(|error| {
             warn!(%error, "failed to list projections");
             let detail = "failed to read the projections; check the node's log and try again";

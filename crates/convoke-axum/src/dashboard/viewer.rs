@@ -1,4 +1,6 @@
-//! Who may see the names, numbers and times of the dashboard.
+//! Who may see the dashboard, and for whom it acts.
+use std::convert::Infallible;
+
 use axum::extract::{FromRef, FromRequestParts};
 use convoke_core::{Mediator, StatusCode};
 use http::request::Parts;
@@ -37,5 +39,19 @@ where
                 "the dashboard is closed on a public port; set CONVOKE_DASHBOARD_TOKEN or CONVOKE_ADMIN_LISTEN",
             )),
         }
+    }
+}
+
+/// The mediator for the whole service, also if the request has a caller.
+pub(super) struct Operator(pub(super) Mediator);
+
+impl<S: Sync> FromRequestParts<S> for Operator
+where
+    Mediator: FromRef<S>,
+{
+    type Rejection = Infallible;
+
+    async fn from_request_parts(_: &mut Parts, state: &S) -> Result<Self, Infallible> {
+        Ok(Self(Mediator::from_ref(state).as_operator()))
     }
 }

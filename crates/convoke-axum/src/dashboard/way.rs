@@ -2,7 +2,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use axum::{
     Json, Router,
-    extract::{FromRef, Query, State},
+    extract::{FromRef, Query},
     routing::get,
 };
 use convoke_core::{Mediator, StatusCode, report::MessageRun};
@@ -10,7 +10,10 @@ use serde::Deserialize;
 use tokio::sync::Semaphore;
 use uuid::Uuid;
 
-use super::{live::LiveFeed, viewer::Viewer};
+use super::{
+    live::LiveFeed,
+    viewer::{Operator, Viewer},
+};
 use crate::ProblemDetails;
 
 /// The most questions at once: each goes to all nodes.
@@ -33,7 +36,7 @@ where
     let places = Arc::new(Semaphore::new(QUESTIONS_MAX));
     let feed = Arc::clone(feed);
     let way = async move |viewer: Viewer,
-                          State(mediator): State<Mediator>,
+                          Operator(mediator): Operator,
                           Query(WantedMessage { id }): Query<WantedMessage>| {
         let Ok(_place) = places.try_acquire() else {
             let detail = "too many message history requests on this node; try again later";

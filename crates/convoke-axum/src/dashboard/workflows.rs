@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use axum::{
     Json, Router,
-    extract::{FromRef, Query, State},
+    extract::{FromRef, Query},
     routing::{get, post},
 };
 use convoke_core::{
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tracing::{info, warn};
 
-use super::viewer::Viewer;
+use super::viewer::{Operator, Viewer};
 use crate::ProblemDetails;
 
 /// The workflows on one page.
@@ -48,7 +48,7 @@ where
 {
     let places = Arc::new(Semaphore::new(LISTINGS_MAX));
     let list = async move |_: Viewer,
-                           State(mediator): State<Mediator>,
+                           Operator(mediator): Operator,
                            Query(WantedPage { after }): Query<WantedPage>| {
         let Ok(_place) = places.try_acquire() else {
             let detail = "too many workflow listings on this node; try again later";
@@ -67,13 +67,12 @@ where
     S: Clone + Send + Sync + 'static,
     Mediator: FromRef<S>,
 {
-    let list = async |State(mediator): State<Mediator>, Query(WantedPage { after }): Query<WantedPage>| {
+    let list = async |Operator(mediator): Operator, Query(WantedPage { after }): Query<WantedPage>| {
         let page = page(&mediator, after).await?;
         info!(workflows = page.workflows.len(), "the keys of waiting workflows were viewed on the dashboard");
         Ok::<_, ProblemDetails>(Json(page))
     };
-    let cancel = async |State(mediator): State<Mediator>,
-                        Json(WantedJob { command, key }): Json<WantedJob>| {
+    let cancel = async |Operator(mediator): Operator, Json(WantedJob { command, key }): Json<WantedJob>| {
         mediator.jobs().cancel(&command, &key).await.map_err(|error| problem(&error))?;
         info!(command, key, "a workflow was cancelled from the dashboard");
         Ok::<_, ProblemDetails>(Json(Cancelled { cancelled: true }))

@@ -3,6 +3,8 @@
 mod client;
 mod drain;
 mod limits;
+#[cfg(feature = "dashboard")]
+mod live;
 mod protocol;
 mod server;
 mod tls;

@@ -104,6 +104,28 @@ async fn a_program_needs_no_server_and_tells_how_it_is() {
     assert!(said.contains("greeter stopped: finished"), "{said}");
 }
 
+#[tokio::test]
+async fn the_admin_port_serves_the_dashboard_and_the_metrics_instead_of_the_public_one() {
+    let program = Running::start(&[("CONVOKE_ADMIN_LISTEN", "127.0.0.1:0")]);
+    let (_, admin) = program.said.split_once("admin port on ").expect("the log names it");
+    let admin: String =
+        admin.chars().take_while(|c| c.is_ascii_alphanumeric() || ".:/".contains(*c)).collect();
+    let status = async |url: String| reqwest::get(url).await.expect("it responds").status().as_u16();
+    for (path, statuses) in [
+        ("/metrics", [404, 200]),
+        ("/dashboard/workflows", [404, 200]),
+        ("/livez", [200, 200]),
+        ("/greetings", [405, 404]),
+    ] {
+        assert_eq!(
+            [status(program.url(path)).await, status(format!("{admin}{path}")).await],
+            statuses,
+            "{path}"
+        );
+    }
+    assert!(program.stop().contains("greeter stopped: finished"));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn no_request_is_lost_when_one_of_two_nodes_is_stopped_under_load() {
     let Some(nats) = NatsServer::start_or_skip("programs on NATS").await else { return };

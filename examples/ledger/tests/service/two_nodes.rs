@@ -2,11 +2,11 @@
 use std::cell::{Cell, RefCell};
 
 use convoke_conformance::is_soak;
-use convoke_testing::eventually_within;
+use convoke_testing::{eventually_within, servers::Browser};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use crate::nodes::{Answer, Api, PATIENCE, Servers, cents};
+use crate::nodes::{Answer, Api, PATIENCE, Servers, cents, ledger};
 
 /// Repeats a request while its node is down or reports that it cannot serve it yet.
 async fn until_served(request: impl AsyncFn() -> Answer) -> (u16, Value) {
@@ -74,4 +74,26 @@ async fn tenants_with_the_same_accounts_and_keys_never_see_each_other() {
         assert_eq!(listed.collect::<Vec<_>>(), amounts);
     }
     assert_eq!(a.balance("globex", "bob").await.unwrap().0, 404);
+}
+
+#[tokio::test]
+async fn the_live_page_recovers_by_itself_after_nats_restarts() {
+    let Some(browser) = Browser::start_or_skip("the live page").await else { return };
+    let Some(servers) = Servers::start_or_skip("the live page").await else { return };
+    let node = servers.spawn("a", ledger());
+    let (api, page) = (&node.api, format!("{}/?tenant=acme&account=ann", node.api.url));
+    api.ready().await;
+    assert_eq!(api.deposit("acme", "ann", "k1", 100).await.unwrap(), cents(100));
+    browser.open(&page).await;
+    browser.says("cents", "100").await;
+
+    // The page connects while NATS is down, as it does after a proxy has dropped its stream.
+    servers.nats.stop().await.unwrap();
+    browser.open(&page).await;
+    browser.says("state", "Reconnecting").await;
+    servers.nats.restart().await.unwrap();
+    assert_eq!(until_served(async || api.deposit("acme", "ann", "k2", 5).await).await, cents(105));
+    browser.says("cents", "105").await;
+    assert_eq!(api.deposit("acme", "ann", "k3", 2).await.unwrap(), cents(107));
+    browser.says("cents", "107").await;
 }

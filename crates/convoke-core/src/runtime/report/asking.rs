@@ -22,7 +22,12 @@ impl Mediator {
     /// Collects a report from every node of this service.
     ///
     /// Over NATS this takes 500 ms. Nodes that do not reply in that time are omitted.
+    ///
+    /// The result is empty for a mediator with a tenant or caller: use [`as_operator`](Self::as_operator).
     pub async fn node_reports(&self) -> Vec<NodeReport> {
+        if !self.viewer().is_operator() {
+            return Vec::new();
+        }
         let answers = self.node.ask_nodes(NodeQuestion::Report).await;
         // A node may answer twice: over NATS it hears its own question, and members of a cluster may share an in-process bus.
         let reports = answers.into_iter().filter_map(|answer| match answer {
@@ -37,8 +42,13 @@ impl Mediator {
     /// The result lists the handler attempts for the message and for the rest of its chain, ordered by start
     /// time. Each node remembers its last 4,096 attempts, and keeps failed ones longer. It returns at most
     /// the newest 256 of a chain.
+    ///
+    /// The result is empty for a mediator with a tenant or caller: use [`as_operator`](Self::as_operator).
     #[doc(alias = "history", alias = "message history")]
     pub async fn runs_of(&self, message: Uuid) -> Vec<MessageRun> {
+        if !self.viewer().is_operator() {
+            return Vec::new();
+        }
         let found = self.runs_named(message).await;
         match found.first().map(|run| run.correlation) {
             Some(first) if first != message => self.runs_named(first).await,
