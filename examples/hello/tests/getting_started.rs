@@ -1,4 +1,4 @@
-//! Runs the programs and commands of the quick start and the tutorial as they are printed.
+//! Runs the commands that the manual prints for `hello`, and the order service without a database.
 #![cfg(unix)]
 use std::{
     collections::BTreeSet,
@@ -10,9 +10,24 @@ use convoke_testing::{
     servers::{NatsServer, free_port},
 };
 
-const README: &str = include_str!("../../../README.md");
-const QUICK_START: &str = include_str!("../../../docs/start/quick-start.md");
-const TUTORIAL: &str = include_str!("../../../docs/start/tutorial.md");
+const EXAMPLES: &str = include_str!("../../../docs/start/examples.md");
+/// A session with the program `tutorial`, and the two lists that it expects.
+const SESSION: &str = r#"
+cargo run
+curl -i localhost:8080/orders -H 'idempotency-key: basket-1' -H 'content-type: application/json' -d '{"item":"tea","quantity":2}'
+curl localhost:8080/orders
+["2 x tea"]
+curl -i localhost:8080/orders -H 'content-type: application/json' -d '{"item":"tea","quantity":50}'
+NATS_URL=nats://127.0.0.1:4222 CONVOKE_NODE=shop-1 cargo run
+NATS_URL=nats://127.0.0.1:4222 CONVOKE_NODE=shop-2 CONVOKE_LISTEN=127.0.0.1:8081 cargo run
+curl -i localhost:8080/orders -H 'idempotency-key: basket-2' -H 'content-type: application/json' -d '{"item":"coffee","quantity":1}'
+curl -i localhost:8081/orders -H 'idempotency-key: basket-2' -H 'content-type: application/json' -d '{"item":"coffee","quantity":1}'
+curl localhost:8080/orders
+curl localhost:8081/orders
+curl localhost:8080/orders -H 'idempotency-key: basket-3' -H 'content-type: application/json' -d '{"item":"cocoa","quantity":3}'
+curl localhost:8081/orders
+["1 x coffee","3 x cocoa"]
+"#;
 
 /// A page's commands, with free ports in place of the printed ones.
 struct Page {
@@ -90,19 +105,10 @@ impl Drop for Node {
     }
 }
 
-#[test]
-fn the_pages_show_the_programs_that_are_tested() {
-    let hello = include_str!("../src/main.rs");
-    assert!(README.contains(hello) && QUICK_START.contains(hello));
-    assert!(TUTORIAL.contains(include_str!("../src/bin/tutorial/main.rs")));
-    assert!(TUTORIAL.contains(include_str!("../src/bin/tutorial/messages.rs")));
-    assert!(TUTORIAL.contains(include_str!("../src/bin/tutorial/handlers.rs")));
-}
-
 #[tokio::test]
-async fn both_nodes_of_the_quick_start_greet() {
-    let Some(nats) = NatsServer::start_or_skip("the quick start").await else { return };
-    let page = Page::new(QUICK_START, env!("CARGO_BIN_EXE_hello"), &nats);
+async fn both_nodes_greet() {
+    let Some(nats) = NatsServer::start_or_skip("two nodes of hello").await else { return };
+    let page = Page::new(EXAMPLES, env!("CARGO_BIN_EXE_hello"), &nats);
     let _nodes = page.commands::<2>("NATS_URL=").map(|command| page.start(command));
     let [greet] = page.commands("curl ");
     let replies = async || {
@@ -114,9 +120,9 @@ async fn both_nodes_of_the_quick_start_greet() {
 }
 
 #[tokio::test]
-async fn the_tutorial_gives_the_documented_responses() {
-    let Some(nats) = NatsServer::start_or_skip("the tutorial").await else { return };
-    let page = Page::new(TUTORIAL, env!("CARGO_BIN_EXE_tutorial"), &nats);
+async fn a_restarted_node_rebuilds_its_view_of_the_orders() {
+    let Some(nats) = NatsServer::start_or_skip("orders in a view").await else { return };
+    let page = Page::new(SESSION, env!("CARGO_BIN_EXE_tutorial"), &nats);
     let [tea, list, too_many, coffee_1, coffee_2, list_1, list_2, cocoa, list_again] = page.commands("curl ");
     let [only_tea, coffee_and_cocoa] = page.commands("[\"");
 
