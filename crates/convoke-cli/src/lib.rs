@@ -9,6 +9,7 @@
 //! | `convoke way`, `history` | shows a message's history: [`way::MessageWay`] |
 //! | `convoke dead` | lists, replays and drops dead letters: [`dead::DeadLetterDesk`] |
 //! | `convoke jobs`, `enqueue`, `schedule` | inspects, cancels and starts jobs through a node: [`convoke_core::report::JobAdmin`] |
+//! | `convoke erase` | erases a key through a node of each service: [`convoke_core::Mediator::erase`] |
 //! | `convoke pause`, `resume` | pauses and resumes handlers through a node: [`convoke_core::report::PauseAdmin`] |
 //! | `convoke prune` | removes the consumers of nodes that are gone: [`prune::remove_gone_nodes`] |
 //! | `convoke group` | shows and rewinds consumer groups: [`convoke_nats::ConsumerGroups`] |
@@ -97,6 +98,7 @@ async fn perform_extra(
         ExtraCommand::Group { command } => group::run(command, settings, printer).await,
         ExtraCommand::Enqueue(flags) => jobs::enqueue(flags, settings, printer).await,
         ExtraCommand::Jobs { command } => jobs::run(command, settings, printer).await,
+        ExtraCommand::Erase(flags) => jobs::erase::erase(flags, settings, printer).await,
         ExtraCommand::Migrate(flags) => migrate::run(flags, settings, printer).await,
         ExtraCommand::Pause(flags) => jobs::pauses::pause(flags, settings, printer).await,
         ExtraCommand::Resume(flags) => jobs::pauses::resume(flags, settings, printer).await,

@@ -3,6 +3,7 @@
 mod backlog;
 mod bus;
 mod consumer;
+mod copies;
 mod dead_letters;
 mod delayed;
 mod durable;
@@ -428,6 +429,10 @@ impl Transport for InProcess {
             ..BrokerPauses::new(InProcessStores::default())
         };
         Some(self.bus.pauses.get_or_init(new).clone())
+    }
+
+    fn copies(&self) -> Option<&dyn crate::backend::transport::StoredCopies> {
+        Some(self)
     }
 
     fn parking(&self) -> Option<Arc<dyn ParkingStore>> {

@@ -1,3 +1,4 @@
+mod copies;
 mod jobs;
 mod joining;
 pub(crate) mod node_id;
@@ -440,6 +441,9 @@ impl convoke_core::backend::transport::Transport for Transport {
     fn dead_letters(&self) -> Option<Arc<dyn convoke_core::dead_letter::DeadLetters>> {
         let letters = self.dead_letters_of(&self.names.get()?.namespace);
         Some(Arc::new(letters.expect("the namespace was checked when it was opened")))
+    }
+    fn copies(&self) -> Option<&dyn convoke_core::backend::transport::StoredCopies> {
+        Some(self)
     }
     fn parking(&self) -> Option<Arc<dyn convoke_core::backend::transport::ParkingStore>> {
         Some(Arc::new(ServiceParking { names: self.names.get()?.clone(), server: self.server.clone() }))

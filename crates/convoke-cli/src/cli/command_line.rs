@@ -2,8 +2,8 @@
 use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use super::{
-    BulkFlags, Cli, DeadCommand, EnqueueFlags, Global, GroupCommand, JobsCommand, MigrateFlags, PauseFlags,
-    ProjectionCommand, ResumeFlags, Run, ScheduleCommand, StoreCommand,
+    BulkFlags, Cli, DeadCommand, EnqueueFlags, EraseFlags, Global, GroupCommand, JobsCommand, MigrateFlags,
+    PauseFlags, ProjectionCommand, ResumeFlags, Run, ScheduleCommand, StoreCommand,
 };
 
 /// The id of `dead replay --on`.
@@ -51,6 +51,8 @@ pub(crate) enum ExtraCommand {
     ///
     /// Events and jobs wait in order, and sent commands fail as unavailable. The pause survives restarts and deployments.
     Pause(PauseFlags),
+    /// Removes the stored messages of a key for good. Without --yes, it only shows them.
+    Erase(EraseFlags),
     /// Ends the pause of a handler.
     Resume(ResumeFlags),
     /// Lists a service's projections, and moves a stopped one on. Needs only the service's database.

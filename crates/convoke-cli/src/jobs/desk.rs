@@ -108,10 +108,18 @@ impl JobDesk {
     /// Sends a request that is safe to repeat to one node after another, until one accepts it. During a deployment, some
     /// nodes may lack a handler or not know the request.
     pub(super) async fn ask_each(&self, request: &JobRequest) -> Result<JobReply, CommandFailure> {
+        self.ask_each_within(request, REPLY_WITHIN).await
+    }
+
+    pub(super) async fn ask_each_within(
+        &self,
+        request: &JobRequest,
+        timeout: Duration,
+    ) -> Result<JobReply, CommandFailure> {
         let Route::Nats(client) = &self.route else {
-            return self.ask(request, None).await?.map_err(|error| refused(&error));
+            return self.ask(request, Some(timeout)).await?.map_err(|error| refused(&error));
         };
-        let (deadline, mut refusal) = (Instant::now() + REPLY_WITHIN, None);
+        let (deadline, mut refusal) = (Instant::now() + timeout, None);
         for node in &self.nodes {
             match client.ask_about_jobs(node, request, deadline).await? {
                 Some(Ok(reply)) => return Ok(reply),

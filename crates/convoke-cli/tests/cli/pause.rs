@@ -53,6 +53,27 @@ fn run(server: &NatsServer, arguments: &[&str]) -> Ran {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn erase_needs_yes_and_names_a_missing_permission() {
+    #[derive(Debug, Clone, Serialize, Deserialize, convoke::Event)]
+    #[event(name = "yard.visited.v1", key = guest)]
+    struct Visited {
+        guest: String,
+    }
+    let Some(server) = server("erase").await else { return };
+    let node = start(&server, "n1").await;
+    for guest in ["bob", "ann"] {
+        node.mediator().publish(Visited { guest: guest.to_owned() }).await.expect("it is stored");
+    }
+    run(&server, &["erase", "--key", "", "--yes"]).ended(2).said(&["is empty"]);
+    run(&server, &["erase", "--key", "ann", "--tenant", "acme", "--yes"]).ended(2).said(&["has no tenants"]);
+    run(&server, &["erase", "--key", "eve", "--yes"]).ended(0).said(&["yard removed nothing", "backups"]);
+    run(&server, &["erase", "--key", "ann"]).ended(0).said(&["yard would remove events: 1", "Add --yes"]);
+    run(&server, &["erase", "--key", "ann", "--yes"])
+        .ended(1)
+        .said(&["Incomplete", "STREAM.MSG.DELETE.CONVOKE_EVENTS"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn pause_and_resume_return_when_every_node_has_confirmed() {
     let Some(server) = server("pause and resume").await else { return };
     let nodes = [start(&server, "n1").await, start(&server, "n2").await];

@@ -81,6 +81,24 @@ pub trait ProjectionStore: Send + Sync + 'static {
         let _ = (scope, key, before, limit);
         Box::pin(async { Err(StoreError::refused("this store cannot search its history by key")) })
     }
+    /// Returns some of the kept events that have this key, or that have none. It returns none only at the end.
+    ///
+    /// The order is the store's own. `after` is the position of the previous page's last event, and at first all zeros.
+    /// [`Mediator::erase`](crate::Mediator::erase) needs it. The default fails with `Refused`.
+    fn history_to_erase<'a>(
+        &'a self,
+        scope: &'a str,
+        key: Option<&'a str>,
+        after: Position,
+    ) -> BoxFuture<'a, Result<Vec<KeptEvent>, StoreError>> {
+        let _ = (scope, key, after);
+        Box::pin(async { Err(StoreError::refused("this store cannot erase kept events")) })
+    }
+    /// Durably deletes the kept event with this ID, if there is one. The default fails with `Refused`.
+    fn erase<'a>(&'a self, scope: &'a str, id: Uuid) -> BoxFuture<'a, Result<(), StoreError>> {
+        let _ = (scope, id);
+        Box::pin(async { Err(StoreError::refused("this store cannot erase kept events")) })
+    }
     /// Durably adds events to the history of a service that has no broker. It ignores events whose ID is already kept.
     ///
     /// The store replaces each position: the epoch is [`LOCAL_EPOCH`], and the sequence number is higher than any that it

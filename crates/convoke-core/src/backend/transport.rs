@@ -2,6 +2,7 @@
 
 mod catch_up;
 mod consume;
+mod copies;
 mod delayed;
 mod error;
 mod groups;
@@ -43,6 +44,8 @@ pub use crate::{
 };
 pub use catch_up::CatchUpRounds;
 pub use consume::{Consume, ConsumeSpec, Settled, Subscription};
+#[doc(hidden)]
+pub use copies::{CopyPlace, StoredCopies, StoredCopy};
 pub use delayed::{Cancellation, DelayedCommand, DelayedPage};
 pub use error::{TransportError, TransportErrorKind};
 pub use groups::{AddedType, GroupPlan, GroupStart, KnownGroup, KnownGroups};
@@ -116,6 +119,12 @@ pub trait Transport: Any + Send + Sync {
     /// Returns a handle for listing and replaying dead letters, or `None` if the transport does not support
     /// that.
     fn dead_letters(&self) -> Option<Arc<dyn DeadLetters>> {
+        None
+    }
+    /// Returns the stored messages, for the erasure of a key. Without them, every erasure is reported as incomplete. A wrapper
+    /// forwards this method.
+    #[doc(hidden)]
+    fn copies(&self) -> Option<&dyn StoredCopies> {
         None
     }
     /// Returns the store for parked messages. If this returns `None`, handlers cannot use `on_dead = "park"`.

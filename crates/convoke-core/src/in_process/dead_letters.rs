@@ -1,4 +1,5 @@
 //! The dead letters of a bus, and those on their way back.
+mod copies;
 mod parking;
 
 use std::{

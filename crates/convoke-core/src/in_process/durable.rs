@@ -1,6 +1,7 @@
 //! The part of the bus that lives in the service's database: jobs, the events of groups, dead letters and parked messages.
 //!
 //! A row is stored before its call returns, and deleted when it is settled. Memory holds only the rows that are in flight.
+mod copies;
 mod deferred;
 mod delayed;
 mod forward;

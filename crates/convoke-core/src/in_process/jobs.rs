@@ -83,6 +83,17 @@ impl BusJobs {
         receipt
     }
 
+    /// Removes a command, unless a node has taken it.
+    pub(super) fn erase(&self, name: &str, sequence: u64) {
+        let mut queues = self.queues.lock();
+        let Some((&name, _)) = queues.waiting.get_key_value(name) else { return };
+        if queues.waiting.get_mut(name).and_then(|queue| queue.remove(&sequence)).is_some() {
+            queues.waiting.retain(|_, queue| !queue.is_empty());
+            queues.release(name);
+            self.log.remove(sequence);
+        }
+    }
+
     /// Returns `true` if a command waits that a running node handles.
     pub(super) fn is_behind(&self) -> bool {
         let queues = self.queues.lock();

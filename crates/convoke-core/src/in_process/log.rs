@@ -8,8 +8,9 @@ use rustc_hash::FxBuildHasher;
 use uuid::Uuid;
 
 use crate::{
-    backend::transport::{Outgoing, Receipt},
+    backend::transport::{Outgoing, PARTITION_UNKEYED, Receipt},
     base::sync::Mutex,
+    message::{envelope::Envelope, payload::Payload},
 };
 
 /// The most events that a log keeps, and the most IDs that it remembers. The oldest go first.
@@ -61,6 +62,16 @@ impl BusLog {
     pub(super) fn begins_at(&self) -> Option<SystemTime> {
         let log = self.lock();
         log.dropped.then(|| log.kept.values().next().map(|stored| stored.0)).flatten()
+    }
+
+    /// Replaces an event with an empty one that nobody reads, so that its number is no gap.
+    pub(super) fn erase(&self, sequence: u64) {
+        if let Some(stored) = self.lock().kept.get_mut(&sequence) {
+            let (name, payload, envelope) = ("convoke.erased.v1", Payload::empty(), Envelope::default());
+            let empty =
+                Outgoing { name, kind: stored.1.kind, partition: PARTITION_UNKEYED, payload, envelope };
+            *stored = Arc::new((stored.0, empty));
+        }
     }
 
     /// Takes a settled job away.

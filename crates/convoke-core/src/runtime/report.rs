@@ -8,6 +8,7 @@
 mod admin;
 mod answering;
 mod asking;
+mod erasure;
 mod metrics;
 mod pauses;
 
@@ -22,6 +23,7 @@ pub use admin::{
     WorkflowPage,
 };
 pub use asking::GATHER_FOR;
+pub use erasure::Erasure;
 pub use pauses::{HandlerPause, PauseAdmin};
 
 pub(crate) use metrics::register_metrics;

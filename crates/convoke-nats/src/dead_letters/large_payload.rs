@@ -77,6 +77,22 @@ pub(crate) async fn restore(
     Ok(true)
 }
 
+/// Deletes the parts of a message's payload, if it has any.
+pub(crate) async fn erase(
+    requests: &RequestInbox,
+    names: &NodeSubjects,
+    id: Uuid,
+    by: Instant,
+) -> Result<(), TransportError> {
+    let (letters, subject, mut next) =
+        (StreamReader::new(requests, names.dead_stream()), subject(names, id), 1);
+    while let Some(part) = letters.next(&subject, next, by).await? {
+        letters.delete(part.sequence, by).await?;
+        next = part.sequence + 1;
+    }
+    Ok(())
+}
+
 impl PayloadReference {
     /// Returns the reference, if the payload is one.
     pub(crate) fn of(message: &Incoming) -> Option<Self> {

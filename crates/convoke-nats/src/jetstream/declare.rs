@@ -25,6 +25,9 @@ use crate::{
 pub(crate) const DUPLICATE_WINDOW_FIX: &str = "lower `nats.events.duplicate_window` and `nats.jobs.duplicate_window`, or \
     raise `duplicate_window` in the server's JetStream limits";
 
+/// The metadata that an erasure of the oldest events leaves: the stream's first sequence number before it, and after it.
+pub(crate) const ERASED_START: &str = "convoke-erased-start";
+
 /// A stream as the server knows it.
 #[derive(Debug, Deserialize)]
 pub(crate) struct StreamInfo {
@@ -85,7 +88,7 @@ impl StreamInfo {
 
     /// The time at which the oldest message was stored, if the stream has dropped older ones.
     pub(crate) fn begins_at(&self) -> Option<SystemTime> {
-        (self.state.first_seq > 1).then(|| self.oldest().unwrap_or_else(SystemTime::now))
+        (self.first_kept() > 1).then(|| self.oldest().unwrap_or_else(SystemTime::now))
     }
 
     /// The timestamp of the oldest message. `None` if the stream is empty.
@@ -115,9 +118,16 @@ impl StreamInfo {
         replicas.is_empty() || leads && 2 * (heard.count() + 1) > replicas.len() + 1
     }
 
-    /// The lowest sequence number that the stream has not dropped.
+    /// The lowest sequence number that the stream has not dropped. An erased event does not count as dropped.
     pub(crate) fn first_kept(&self) -> u64 {
-        self.state.first_seq.max(1)
+        let first = self.state.first_seq.max(1);
+        let before_erasure = || {
+            let (before, after) = self.config["metadata"][ERASED_START].as_str()?.split_once(' ')?;
+            before.parse().ok().filter(|before| {
+                (1..first).contains(before) && after.parse().is_ok_and(|after: u64| first <= after)
+            })
+        };
+        before_erasure().unwrap_or(first)
     }
 }
 

@@ -1,5 +1,6 @@
 //! The store of projections: their records here, and their batches, history and tables in the modules below.
 mod batch;
+mod erasure;
 mod history;
 mod session;
 pub(crate) mod tables;
@@ -153,6 +154,19 @@ impl<D: SqlDatabase> ProjectionStore for SqlProjections<D> {
         limit: usize,
     ) -> BoxFuture<'a, Result<Vec<KeptEvent>, StoreError>> {
         Box::pin(self.page_of_key(scope, key, before, limit))
+    }
+
+    fn history_to_erase<'a>(
+        &'a self,
+        scope: &'a str,
+        key: Option<&'a str>,
+        after: Position,
+    ) -> BoxFuture<'a, Result<Vec<KeptEvent>, StoreError>> {
+        Box::pin(self.erasure_page(scope, key, after))
+    }
+
+    fn erase<'a>(&'a self, scope: &'a str, id: Uuid) -> BoxFuture<'a, Result<(), StoreError>> {
+        Box::pin(self.erase_event(scope, id))
     }
 
     fn append<'a>(

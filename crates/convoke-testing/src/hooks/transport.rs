@@ -8,9 +8,9 @@ use convoke_core::{
     backend::{
         pairing::BrokerPairing,
         transport::{
-            BrokerPauses, Cancellation, Capability, Consume, ConsumeSpec, DelayedPage, EventRange,
-            EventReader, LeaveReport, NodeIdentity, Outgoing, ParkingStore, ReadEvent, Receipt, Response,
-            Serve, ServeSpec, Transport, TransportError, TransportHealth,
+            BrokerPauses, Cancellation, Capability, Consume, ConsumeSpec, DelayedCommand, DelayedPage,
+            EventRange, EventReader, LeaveReport, NodeIdentity, Outgoing, ParkingStore, ReadEvent, Receipt,
+            Response, Serve, ServeSpec, Transport, TransportError, TransportHealth,
         },
     },
     dead_letter::{DeadLetter, DeadLetters},
@@ -119,6 +119,12 @@ impl<H: Hooks> Transport for Hooked<dyn Transport, H> {
         deadline: Instant,
     ) -> Call<'a, Vec<Uuid>> {
         self.inner.find_published(events, age, deadline)
+    }
+    fn find_delayed(&self, id: Uuid, by: Instant) -> Call<'_, Option<DelayedCommand>> {
+        self.inner.find_delayed(id, by)
+    }
+    fn copies(&self) -> Option<&dyn convoke_core::backend::transport::StoredCopies> {
+        self.inner.copies()
     }
     fn event_range(&self, deadline: Instant) -> Call<'_, EventRange> {
         self.inner.event_range(deadline)

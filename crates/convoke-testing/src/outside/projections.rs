@@ -68,6 +68,17 @@ impl ProjectionStore for OutsideProjections {
             self.inner.history_of_key(scope, key, before, limit),
         ))
     }
+    fn history_to_erase<'a>(
+        &'a self,
+        scope: &'a str,
+        key: Option<&'a str>,
+        after: Position,
+    ) -> Call<'a, Vec<KeptEvent>> {
+        self.inner.history_to_erase(scope, key, after)
+    }
+    fn erase<'a>(&'a self, scope: &'a str, id: Uuid) -> Call<'a, ()> {
+        self.inner.erase(scope, id)
+    }
     fn append<'a>(&'a self, scope: &'a str, events: &'a [KeptEvent]) -> Call<'a, ()> {
         Box::pin(self.life.try_call("append history", None, self.inner.append(scope, events)))
     }

@@ -9,9 +9,9 @@ use convoke_core::{
     backend::{
         pairing::BrokerPairing,
         transport::{
-            BrokerPauses, Cancellation, Capability, Consume, ConsumeSpec, DelayedPage, EventRange,
-            EventReader, LeaveReport, NodeIdentity, Outgoing, ParkingStore, ReadEvent, Receipt, Response,
-            Serve, ServeSpec, Subscription, Transport, TransportError, TransportHealth,
+            BrokerPauses, Cancellation, Capability, Consume, ConsumeSpec, DelayedCommand, DelayedPage,
+            EventRange, EventReader, LeaveReport, NodeIdentity, Outgoing, ParkingStore, ReadEvent, Receipt,
+            Response, Serve, ServeSpec, Subscription, Transport, TransportError, TransportHealth,
         },
     },
     dead_letter::{DeadLetter, DeadLetters},
@@ -193,6 +193,16 @@ impl Transport for OutsideTransport {
         by: Instant,
     ) -> BoxFuture<'a, Result<Vec<Uuid>, TransportError>> {
         self.inner.find_published(events, age, by)
+    }
+    fn find_delayed(
+        &self,
+        id: Uuid,
+        by: Instant,
+    ) -> BoxFuture<'_, Result<Option<DelayedCommand>, TransportError>> {
+        self.inner.find_delayed(id, by)
+    }
+    fn copies(&self) -> Option<&dyn convoke_core::backend::transport::StoredCopies> {
+        self.inner.copies()
     }
     fn event_range(&self, by: Instant) -> BoxFuture<'_, Result<EventRange, TransportError>> {
         Box::pin(self.life.try_call("event range", Some(by), self.inner.event_range(by)))

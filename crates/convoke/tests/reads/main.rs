@@ -2,6 +2,7 @@
 #![cfg(all(unix, feature = "nats", feature = "redis", feature = "postgres", feature = "sqlite"))]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod erasure;
 mod faults;
 mod fresh;
 mod incomplete;

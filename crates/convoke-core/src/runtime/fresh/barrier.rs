@@ -116,7 +116,8 @@ impl Horizon {
         let dropped = range.first - 1;
         let sequence = if reached == end {
             end.sequence
-        } else if previous.end == end && previous.dropped == dropped {
+        } else if previous.end == end && previous.dropped == dropped && reached >= previous.needed {
+            // An event that was not reached may have been erased since.
             previous.needed.sequence
         } else {
             node.transport.last_event(names, deadline).await?

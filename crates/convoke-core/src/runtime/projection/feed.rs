@@ -141,6 +141,18 @@ impl<'a> Feed<'a> {
         Ok(self.node.transport.last_event(&self.projection.names, Instant::now() + CALL_TIMEOUT).await?)
     }
 
+    /// Given that the stream no longer has the applied event at `sequence`, fails unless it was erased or has expired. A
+    /// restored stream ends before that number, or has another event under it.
+    async fn check_gone(&mut self, record: &ProjectionRecord, sequence: u64) -> Result<(), Halt> {
+        if let Some(copies) = self.node.transport.copies()
+            && copies.is_erased(sequence, Instant::now() + CALL_TIMEOUT).await?
+        {
+            self.expected = None;
+            return Ok(());
+        }
+        Ok(verdict::check_expired(record, self.range().await?, sequence)?)
+    }
+
     /// Returns events from the history while the position is before the stream, and then opens a reader.
     async fn open(&mut self, record: &mut ProjectionRecord) -> Result<Vec<FedEvent>, Halt> {
         let range = self.range().await?;
@@ -175,7 +187,7 @@ impl<'a> Feed<'a> {
         if let Some((sequence, _)) = self.expected.filter(|(sequence, _)| *sequence >= range.first)
             && self.last_event().await? < sequence
         {
-            verdict::check_expired(record, self.range().await?, sequence)?;
+            self.check_gone(record, sequence).await?;
         }
         let newest = if range.last > position { self.last_event().await? } else { 0 };
         self.looked = Instant::now();
@@ -220,7 +232,7 @@ impl<'a> Feed<'a> {
             && !(first.place.sequence == sequence
                 && first.event.as_ref().is_ok_and(|event| event.envelope.id() == id))
         {
-            verdict::check_expired(record, self.range().await?, sequence)?;
+            self.check_gone(record, sequence).await?;
         }
         events.retain(|event| event.place > record.position);
         // A reader does not notice that the stream drops events ahead of it.

@@ -17,10 +17,10 @@ use crate::{
 pub(in crate::workflow) struct JobRecord {
     format: u8,
     /// The service that handles the job. Empty until the job itself has written the record.
-    pub(super) service: String,
+    pub(in crate::workflow) service: String,
     /// The fencing token of the attempt that `waits` and `error` describe. They are outdated once the claim has another.
     pub(super) fence: u64,
-    pub(super) waits: Vec<StoredWait>,
+    pub(in crate::workflow) waits: Vec<StoredWait>,
     /// Why the job was dead-lettered.
     pub(super) error: Option<String>,
     pub(in crate::workflow) is_cancelled: bool,

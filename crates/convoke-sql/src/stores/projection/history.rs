@@ -196,7 +196,7 @@ fn name_list(names: &[&str]) -> String {
     json!(names).to_string()
 }
 
-fn kept_event(mut row: StoredRow) -> Result<KeptEvent, StoreError> {
+pub(super) fn kept_event(mut row: StoredRow) -> Result<KeptEvent, StoreError> {
     let position = Position { epoch: row.count(0), sequence: row.count(1) };
     let stored = UNIX_EPOCH + Duration::from_millis(row.count(2));
     Ok(KeptEvent::new(position, row.uuid(0)?, row.text(1), stored, row.bytes(2).into()))

@@ -7,6 +7,7 @@ use tracing::info;
 use uuid::Uuid;
 
 use super::{JobAdmin, JobAdminError, JobAdminErrorKind, JobReport, WorkflowPage};
+use crate::runtime::report::erasure::Erasure;
 use crate::runtime::report::pauses::HandlerPause;
 
 /// A request about jobs or pauses for one node. It travels as JSON.
@@ -60,6 +61,15 @@ pub enum JobRequest {
     },
     /// Calls [`PauseAdmin::list`](crate::report::PauseAdmin::list).
     ListPauses,
+    /// Calls [`Mediator::erase`](crate::Mediator::erase).
+    Erase {
+        /// The key of the messages.
+        key: String,
+        /// The tenant, which a service with tenants needs.
+        tenant: Option<String>,
+        /// If true, nothing is changed.
+        preview: bool,
+    },
 }
 
 /// A command to enqueue.
@@ -98,6 +108,8 @@ pub enum JobReply {
     },
     /// The pauses that `Pause` has stored, `Resume` has ended, or `ListPauses` has found.
     Pauses(Vec<HandlerPause>),
+    /// The reply to `Erase`.
+    Erasure(Erasure),
 }
 
 impl NewJob {
@@ -149,6 +161,9 @@ impl JobAdmin {
             }
             JobRequest::Resume { handler } => {
                 Ok(JobReply::Pauses(Vec::from_iter(self.mediator.pauses().resume(&handler).await?)))
+            }
+            JobRequest::Erase { key, tenant, preview } => {
+                self.mediator.erase_for(tenant.as_deref(), &key, preview).await.map(JobReply::Erasure)
             }
             JobRequest::ListPauses => self.mediator.pauses().list().await.map(JobReply::Pauses),
         }

@@ -1,0 +1,87 @@
+//! Ends a job without running it, and removes the records of workflows.
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::{
+    awaited::AwaitedEvents, continuation::first_run, job::record::JobRecord, run_end::WAITED_RETENTION,
+    steps_record::StepsRecord,
+};
+use crate::{
+    BoxError,
+    backend::{
+        store::{Claim, ClaimHolder, Claimed, StoreError, StoredOutcome, VersionedRecord},
+        transport::{Incoming, Outgoing},
+    },
+    runtime::{dispatch::HandlerEndpoint, node::NodeInner},
+};
+
+/// The stored events of one type and key, and the workflows that wait for them.
+pub(crate) struct AwaitedRecord(VersionedRecord<AwaitedEvents>);
+
+impl AwaitedRecord {
+    /// Returns `None` if there is no record.
+    pub(crate) async fn find(
+        node: &NodeInner,
+        tenant: Option<&str>,
+        event: &str,
+        key: &str,
+    ) -> Result<Option<Self>, StoreError> {
+        let record = AwaitedEvents::load(node, &node.identity.service, tenant, event, key).await?;
+        Ok(record.version().map(|_| Self(record)))
+    }
+
+    /// The commands of the waiting workflows.
+    pub(crate) fn commands(&self) -> Result<Vec<Incoming>, StoreError> {
+        let incoming = |Outgoing { name, payload, envelope, .. }| {
+            let (name, received) = (name.into(), Instant::now());
+            Incoming { name, payload, envelope, received, position: None, stored: None }
+        };
+        self.0.value.waiting.iter().map(|waiter| waiter.command(waiter.id).map(incoming)).collect()
+    }
+
+    pub(crate) async fn remove(&self, node: &NodeInner) -> Result<(), StoreError> {
+        node.stores.awaited.remove(self.0.scope()).await
+    }
+}
+
+/// Gives a job an empty outcome, so that no copy of it runs again, and removes its steps, its waits and its record.
+pub(crate) async fn erase_job(
+    node: &NodeInner,
+    endpoint: &HandlerEndpoint,
+    job: &Incoming,
+) -> Result<(), BoxError> {
+    let (command, limits, store) = (endpoint.info.name, &node.config.limits, &node.stores.idempotency);
+    // A job that cannot be decoded never runs, so it needs no outcome.
+    let own = endpoint.read(&job.payload, limits).and_then(|body| endpoint.fingerprint(&*body, job, limits));
+    let (mut message_id, fingerprint) = first_run(&job.envelope, *own.as_ref().unwrap_or(&0));
+    if own.is_ok() {
+        let (key, owner) = (node.claim_key(command, &job.envelope), Uuid::now_v7());
+        match store.claim(&key, Claim { owner, message_id, fingerprint, lease: node.config.lease }).await? {
+            Claimed::Owned { fence, message_id: first, .. } => {
+                message_id = first;
+                let outcome = StoredOutcome { rejected: false, answer: Default::default() };
+                let retention = node.config.retention.max(WAITED_RETENTION);
+                if !store.complete(&key, ClaimHolder { owner, fence }, outcome, retention).await? {
+                    return Err(format!("a job of `{command}` has started").into());
+                }
+            }
+            Claimed::Busy { .. } => return Err(format!("a job of `{command}` is running").into()),
+            // A command whose idempotency key belongs to another payload never runs.
+            Claimed::Done(_) | Claimed::Mismatch => {}
+        }
+    }
+    let record = JobRecord::load(node, command, message_id).await?;
+    for wait in &record.value.waits {
+        let (service, tenant) = (&record.value.service, node.tenant_of(&job.envelope));
+        let mut awaited = AwaitedEvents::load(node, service, tenant, &wait.event, &wait.key).await?;
+        awaited.update(|awaited| awaited.leave(wait.waiter_id)).await?;
+    }
+    erase_steps(node, command, message_id).await?;
+    Ok(node.stores.inbox.remove(record.scope()).await?)
+}
+
+/// Removes the steps that one owner has stored for a message.
+pub(crate) async fn erase_steps(node: &NodeInner, owner: &str, message_id: Uuid) -> Result<(), StoreError> {
+    let scope = StepsRecord::scope(&node.identity.namespace, &node.identity.service, owner, message_id);
+    node.stores.inbox.remove(&scope).await
+}
