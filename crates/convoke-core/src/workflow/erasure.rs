@@ -45,10 +45,13 @@ impl AwaitedRecord {
 }
 
 /// Gives a job an empty outcome, so that no copy of it runs again, and removes its steps, its waits and its record.
+///
+/// Its waits for `erased_key` stay, because they may be all that ties its other copies to that key.
 pub(crate) async fn erase_job(
     node: &NodeInner,
     endpoint: &HandlerEndpoint,
     job: &Incoming,
+    erased_key: &str,
 ) -> Result<(), BoxError> {
     let (command, limits, store) = (endpoint.info.name, &node.config.limits, &node.stores.idempotency);
     // A job that cannot be decoded never runs, so it needs no outcome.
@@ -71,7 +74,7 @@ pub(crate) async fn erase_job(
         }
     }
     let record = JobRecord::load(node, command, message_id).await?;
-    for wait in &record.value.waits {
+    for wait in record.value.waits.iter().filter(|wait| wait.key != erased_key) {
         let (service, tenant) = (&record.value.service, node.tenant_of(&job.envelope));
         let mut awaited = AwaitedEvents::load(node, service, tenant, &wait.event, &wait.key).await?;
         awaited.update(|awaited| awaited.leave(wait.waiter_id)).await?;

@@ -165,6 +165,17 @@ impl ProjectionStore for PlantedProjections {
     fn history<'a>(&'a self, scope: &'a str, page: HistoryPage<'a>) -> Reply<'a, Vec<KeptEvent>> {
         self.store.inner.history(scope, page)
     }
+    fn history_to_erase<'a>(
+        &'a self,
+        scope: &'a str,
+        key: Option<&'a str>,
+        after: Position,
+    ) -> Reply<'a, Vec<KeptEvent>> {
+        self.store.inner.history_to_erase(scope, key, after)
+    }
+    fn erase<'a>(&'a self, scope: &'a str, id: Uuid) -> Reply<'a, ()> {
+        self.store.inner.erase(scope, id)
+    }
     fn append<'a>(&'a self, scope: &'a str, events: &'a [KeptEvent]) -> Reply<'a, ()> {
         self.store.inner.append(scope, events)
     }

@@ -25,6 +25,8 @@ use crate::{
 const PAGES_MAX: usize = 10_000_000;
 /// The most messages that one pass removes from one place. The next pass continues.
 const FOUND_MAX: usize = 10_000;
+const QUEUED: &str = "queued messages";
+const DELAYED: &str = "delayed jobs";
 const TOO_MANY: &str = "there are too many to search";
 
 pub(super) struct ErasurePass<'a> {
@@ -52,8 +54,8 @@ impl<'a> ErasurePass<'a> {
         let waiters = pass.find_waiting().await;
         pass.note("awaited events", waiters);
         for (label, place) in [
-            ("queued messages", CopyPlace::Queued),
-            ("delayed jobs", CopyPlace::Delayed),
+            (QUEUED, CopyPlace::Queued),
+            (DELAYED, CopyPlace::Delayed),
             ("parked messages", CopyPlace::Parked),
             ("events", CopyPlace::Events(partition_of(key))),
             ("dead letters", CopyPlace::DeadLetters),
@@ -108,8 +110,15 @@ impl<'a> ErasurePass<'a> {
             };
             count += 1;
             if !self.is_preview {
-                for job in record.commands()? {
-                    self.erase_records(&job, None).await?;
+                let jobs = record.commands()?;
+                for job in &jobs {
+                    self.erase_records(job, None).await?;
+                }
+                // The next erasure needs the waits to find the copies that this one has missed.
+                let has_missed =
+                    |problem: &String| problem.starts_with(QUEUED) || problem.starts_with(DELAYED);
+                if !jobs.is_empty() && self.result.problems.iter().any(has_missed) {
+                    return Err("they stay until the jobs that wait for them are erased".into());
                 }
                 record.remove(self.node).await?;
             }
@@ -188,7 +197,7 @@ impl<'a> ErasurePass<'a> {
     /// Ends the job of a command, or removes the steps of a failed event handler. Releases the key that a dead letter blocks.
     async fn erase_records(&self, message: &Incoming, letter: Option<&DeadLetter>) -> Result<(), BoxError> {
         if let Some(endpoint) = self.job_handler(&message.name) {
-            erase_job(self.node, endpoint, message).await?;
+            erase_job(self.node, endpoint, message, self.key).await?;
         } else if let Some(DeadLetter { handler, node, subscription, .. }) = letter {
             let owner = if *subscription == Subscription::Node {
                 format!("{handler}@{node}")
