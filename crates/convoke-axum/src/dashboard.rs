@@ -4,6 +4,7 @@ mod flow;
 mod held;
 mod hidden;
 mod history;
+mod key_history;
 mod letter_summary;
 mod letters;
 mod live;
@@ -69,7 +70,8 @@ pub fn dashboard() -> Dashboard {
 }
 
 impl Dashboard {
-    /// Allows holders of these tokens to view, replay and drop dead letters, to see the keys of waiting workflows and
+    /// Allows holders of these tokens to view, replay and drop dead letters, to search the history of a key,
+    /// to see the keys of waiting workflows and
     /// cancel them, to pause and resume handlers, and to see the errors of projections. Each use is logged.
     pub fn allow(mut self, tokens: Bearer) -> Self {
         self.access.bearer = Some(tokens);
@@ -102,8 +104,10 @@ where
         let viewed = live::routes(&feed).merge(way::routes(&feed)).merge(workflows::public_routes());
         let mut router = files().merge(viewed.route_layer(Extension(access.clone())));
         if let Some(bearer) = access.bearer {
-            let guarded =
-                letters::routes(feed, hidden).merge(workflows::token_routes()).merge(pauses::token_routes());
+            let guarded = key_history::token_routes(hidden.clone())
+                .merge(letters::routes(feed, hidden))
+                .merge(workflows::token_routes())
+                .merge(pauses::token_routes());
             router = router.merge(guarded.merge(projections::token_routes()).route_layer(bearer));
         }
         router
@@ -120,6 +124,7 @@ fn files<S: Clone + Send + Sync + 'static>() -> Router<S> {
             file("text/css; charset=utf-8", include_str!("dashboard/page/style.css")),
         )
         .route("/dashboard/app.js", file(script, include_str!("dashboard/page/app.js")))
+        .route("/dashboard/history.js", file(script, include_str!("dashboard/page/history.js")))
         .route("/dashboard/letters.js", file(script, include_str!("dashboard/page/letters.js")))
         .route("/dashboard/workflows.js", file(script, include_str!("dashboard/page/workflows.js")))
         .route("/dashboard/projections.js", file(script, include_str!("dashboard/page/projections.js")))

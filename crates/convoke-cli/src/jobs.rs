@@ -3,6 +3,7 @@
 //! A running node does the work, because only it has the service's stores and message types.
 mod desk;
 pub(crate) mod erase;
+pub(crate) mod history;
 pub(crate) mod pauses;
 mod shown;
 

@@ -6,7 +6,7 @@
 //! | `convoke send`, `query`, `publish` | sends messages to a running system: [`messages`] |
 //! | `convoke tail` | shows events as they are published: [`tail::EventTail`] |
 //! | `convoke nodes`, `top` | lists nodes, handlers and their throughput: [`nodes::NodeWatch`] |
-//! | `convoke way`, `history` | shows a message's history: [`way::MessageWay`] |
+//! | `convoke history`, `way` | shows the history of a key or a message: [`convoke_core::Mediator::history`], [`way::MessageWay`] |
 //! | `convoke dead` | lists, replays and drops dead letters: [`dead::DeadLetterDesk`] |
 //! | `convoke jobs`, `enqueue`, `schedule` | inspects, cancels and starts jobs through a node: [`convoke_core::report::JobAdmin`] |
 //! | `convoke erase` | erases a key through a node of each service: [`convoke_core::Mediator::erase`] |
@@ -97,6 +97,7 @@ async fn perform_extra(
         }
         ExtraCommand::Group { command } => group::run(command, settings, printer).await,
         ExtraCommand::Enqueue(flags) => jobs::enqueue(flags, settings, printer).await,
+        ExtraCommand::History(flags) => jobs::history::history(flags, settings, printer).await,
         ExtraCommand::Jobs { command } => jobs::run(command, settings, printer).await,
         ExtraCommand::Erase(flags) => jobs::erase::erase(flags, settings, printer).await,
         ExtraCommand::Migrate(flags) => migrate::run(flags, settings, printer).await,

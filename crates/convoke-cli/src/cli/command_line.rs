@@ -2,8 +2,8 @@
 use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use super::{
-    BulkFlags, Cli, DeadCommand, EnqueueFlags, EraseFlags, Global, GroupCommand, JobsCommand, MigrateFlags,
-    PauseFlags, ProjectionCommand, ResumeFlags, Run, ScheduleCommand, StoreCommand,
+    BulkFlags, Cli, DeadCommand, EnqueueFlags, EraseFlags, Global, GroupCommand, HistoryFlags, JobsCommand,
+    MigrateFlags, PauseFlags, ProjectionCommand, ResumeFlags, Run, ScheduleCommand, StoreCommand,
 };
 
 /// The id of `dead replay --on`.
@@ -37,6 +37,10 @@ pub(crate) enum ExtraCommand {
     ///
     /// A running node that handles the command checks the payload first, so an invalid one stores nothing.
     Enqueue(EnqueueFlags),
+    /// Shows what happened to a key, or the handlers that ran for a message and for every message that it caused.
+    ///
+    /// A key's history has its events, what each group and projection did with them, and its jobs and dead letters.
+    History(HistoryFlags),
     /// Lists waiting workflows, shows the state of a job, and cancels workflows.
     Jobs {
         /// What to do with them.
@@ -102,12 +106,17 @@ impl CommandFactory for CommandLine {
             "replay" => command.arg(on.clone()),
             _ => command,
         };
-        ExtraCommand::augment_subcommands(Cli::command()).mut_subcommands(|command| {
-            match command.get_name() {
+        // In `Cli`, `history` is another name for `way`. Here it is a command of its own.
+        let without_alias = |command: Command| match command.get_name() {
+            "way" => command.visible_alias(None).hide(true),
+            _ => command,
+        };
+        ExtraCommand::augment_subcommands(Cli::command().mut_subcommands(without_alias)).mut_subcommands(
+            |command| match command.get_name() {
                 "dead" => command.mut_subcommands(add_on),
                 _ => command,
-            }
-        })
+            },
+        )
     }
 
     fn command_for_update() -> Command {

@@ -9,6 +9,7 @@ mod doctor;
 mod doctor_accept;
 mod formats;
 mod group;
+mod history;
 mod jobs;
 mod messages;
 #[cfg(unix)]

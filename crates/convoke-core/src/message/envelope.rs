@@ -19,6 +19,8 @@ pub struct Envelope {
     pub correlation: Option<Uuid>,
     /// The ID of the message whose handler created this one.
     pub causation: Option<Uuid>,
+    /// The wire name of the message whose handler staged this one. Release 0.1.2 neither sets it nor passes it on.
+    pub cause_name: Option<Box<str>>,
     /// The caller's deadline, or `None` if no caller is waiting.
     pub expiry: Option<Expiry>,
     /// The idempotency key of a command or event.
@@ -38,6 +40,9 @@ pub struct Envelope {
     /// The headers that the sender added.
     pub headers: Headers,
 }
+
+/// The start of the part of the text form that holds [`Envelope::cause_name`].
+const CAUSE_PART: &str = "cause=";
 
 /// Room for the compact form of most envelopes; a longer one allocates again.
 const TEXT_CAPACITY: usize = 192;
@@ -164,7 +169,7 @@ impl Envelope {
     /// `1 <id> <remaining ms> <at ms> <correlation> <causation> <source> <key>`.
     ///
     /// IDs are 22 characters of base64url, and `-` marks an absent field. A trailing `0` marks an unsampled
-    /// trace.
+    /// trace, and `cause=<name>` may follow.
     pub fn to_text(&self) -> String {
         let (remaining, at) = self.expiry.map_or((0, 0), |e| (millis(e.remaining), e.at_unix_ms));
         let (source, key) = (self.source.as_deref(), self.idempotency_key.as_deref());
@@ -180,6 +185,12 @@ impl Envelope {
             text.push_str(word.unwrap_or("-"));
         }
         text.push_str(if self.unsampled { " 0" } else { "" });
+        let fits = |name: &&str| {
+            text.len() + CAUSE_PART.len() + name.len() < Self::TEXT_BYTES_MAX && !name.contains(' ')
+        };
+        if let Some(name) = self.cause_name.as_deref().filter(fits) {
+            text.extend([" ", CAUSE_PART, name]);
+        }
         text
     }
 
@@ -218,6 +229,7 @@ impl Envelope {
             (at_unix_ms != 0).then_some(Expiry { remaining: Duration::from_millis(remaining), at_unix_ms });
         let (correlation, causation) = (parse_id(next()?)?, parse_id(next()?)?);
         let (source, idempotency_key) = (word(next()?)?, word(next()?)?);
+        let cause_name = parts.clone().find_map(|part| part.strip_prefix(CAUSE_PART)).map(Box::from);
         let mut parts = parts.filter(|part| !part.contains('='));
         let unsampled = match parts.next() {
             None => false,
@@ -233,6 +245,7 @@ impl Envelope {
         Ok(Self {
             correlation,
             causation,
+            cause_name,
             expiry,
             idempotency_key: idempotency_key.map(Box::from),
             source: source.map(Arc::from),
@@ -385,6 +398,7 @@ mod tests {
         envelope.expiry = Some(Expiry::after(Duration::from_millis(1500)));
         envelope.idempotency_key = Some("order-17".into());
         envelope.unsampled = true;
+        envelope.cause_name = Some("orders.place.v1".into());
         let back = Envelope::from_text(&envelope.to_text()).expect("its own text");
         assert_eq!(back.to_text(), envelope.to_text());
         assert_eq!((back.expiry, back.unsampled), (envelope.expiry, true));

@@ -19,8 +19,8 @@ pub use crate::backend::report::{
 #[doc(hidden)]
 pub use admin::JobMailbox;
 pub use admin::{
-    JobAdmin, JobAdminError, JobAdminErrorKind, JobPhase, JobReply, JobReport, JobRequest, NewJob,
-    WorkflowPage,
+    HistoryDetail, HistoryEntry, JobAdmin, JobAdminError, JobAdminErrorKind, JobPhase, JobReply, JobReport,
+    JobRequest, KeyHistory, NewJob, WorkflowPage,
 };
 pub use asking::GATHER_FOR;
 pub use erasure::Erasure;

@@ -2,6 +2,7 @@
 mod cancellation;
 mod dead;
 mod error;
+pub(super) mod finished;
 mod keyed;
 pub(super) mod record;
 mod state;

@@ -8,7 +8,10 @@ use tracing::{debug, info, warn};
 use super::{
     awaited_handlers::WaitOver,
     continuation::{BROKER_TIMEOUT, TIME_IS_UP, UNAVAILABLE_SINCE, enqueue},
-    job::record::{JobRecord, StoredWait},
+    job::{
+        finished::FinishedWorkflow,
+        record::{JobRecord, StoredWait},
+    },
     once::rolled_back,
     steps_record::StepsRecord,
     wait::{OpenWait, WaitTarget},
@@ -61,6 +64,7 @@ pub(crate) struct EndedSteps {
     unanswered: Vec<WaitTarget>,
     /// True if a continuation may still be delivered.
     was_suspended: bool,
+    finished: Option<Box<FinishedWorkflow>>,
 }
 
 /// Why a workflow was not suspended.
@@ -76,12 +80,15 @@ impl EndedSteps {
         if self.was_suspended { WAITED_RETENTION } else { Duration::ZERO }
     }
 
-    /// Removes the records. What cannot be removed now expires later.
+    /// Removes the records, and keeps a job's steps for its history. What cannot be removed now expires later.
     pub(crate) async fn forget(self, node: &NodeInner) {
         let removed = join_all(self.scopes.iter().map(|scope| node.stores.inbox.remove(scope)));
         let withdrawn = join_all(self.unanswered.iter().map(|wait| wait.withdraw(node)));
         if let Some(error) = join(removed, withdrawn).await.0.into_iter().find_map(Result::err) {
             debug!(%error, "failed to delete the stored steps of a handler");
+        }
+        if let Some(finished) = &self.finished {
+            finished.store(node).await;
         }
     }
 }
@@ -106,7 +113,11 @@ impl Context {
             scopes.push(JobRecord::scope(self.node_inner(), self.name(), self.id()));
         }
         let unanswered = if is_job { unanswered } else { Vec::new() };
-        (!scopes.is_empty()).then_some(EndedSteps { scopes, unanswered, was_suspended })
+        let finished = is_job
+            .then(|| steps.with_stored(|record| FinishedWorkflow::of(self, record))?)
+            .flatten()
+            .map(Box::new);
+        (!scopes.is_empty()).then_some(EndedSteps { scopes, unanswered, was_suspended, finished })
     }
 
     /// Decides what follows a run of a stored message that returned `error`, and stores what that needs.

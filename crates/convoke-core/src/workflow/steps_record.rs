@@ -234,6 +234,16 @@ impl StepsRecord {
         steps.into_iter().map(|(finished, name)| (name, finished.map(|(_, at)| at))).collect()
     }
 
+    /// The steps that failed before the handler tried again or went on, each with its errors.
+    pub(super) fn errors(&self) -> impl Iterator<Item = (&str, String)> {
+        self.0.keys().filter_map(|name| name.strip_prefix(MARK_PREFIX)).flat_map(|name| {
+            self.abandoned(name).ends.into_iter().filter_map(move |end| match end {
+                Unfinished::Failed(error) => Some((name, error)),
+                Unfinished::Suspended | Unfinished::Dropped => None,
+            })
+        })
+    }
+
     fn steps(&self) -> impl Iterator<Item = (&str, &StoredStep)> {
         self.0.iter().map(|(name, step)| (&**name, step)).filter(|(name, _)| !name.starts_with(MARK_PREFIX))
     }

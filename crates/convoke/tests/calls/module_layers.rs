@@ -23,7 +23,7 @@ const RUNTIME: Layers = &[
     &["shared", "outbox"],
     &["leading", "tenant"],
     &["circuit", "claim", "context", "dispatch", "fresh", "limits", "live", "mediator", "node", "projection"],
-    &["consumer", "health", "singleton"],
+    &["consumer", "health", "key_search", "singleton"],
     &["report"],
     &["lifecycle", "readiness"],
 ];

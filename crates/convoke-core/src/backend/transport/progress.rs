@@ -116,11 +116,7 @@ impl GroupProgress {
     }
 
     pub(crate) fn has_handled(&self, name: &str, handler: &str, mark: StreamMark) -> bool {
-        let known = &self.state.lock().known;
-        let handled = known.handlers.get(name).and_then(|handlers| handlers.get(handler));
-        // A restored stream gives the same numbers to later events.
-        known.newest.is_some_and(|(newest, ..)| mark.stored <= newest)
-            && handled.is_some_and(|handled| handled.contains(mark.position.sequence))
+        self.state.lock().known.has_handled(name, handler, mark)
     }
 
     /// Returns a guard if the next save will cover a claim that completes now. Hold it until the result is noted.
@@ -246,6 +242,17 @@ impl fmt::Debug for GroupProgress {
 }
 
 impl ProgressRecord {
+    pub(crate) fn is_in_epoch(&self, epoch: u64) -> bool {
+        self.newest.is_some_and(|(.., own)| own == epoch)
+    }
+
+    pub(crate) fn has_handled(&self, name: &str, handler: &str, mark: StreamMark) -> bool {
+        let handled = self.handlers.get(name).and_then(|handlers| handlers.get(handler));
+        // A restored stream gives the same numbers to later events.
+        self.newest.is_some_and(|(newest, ..)| mark.stored <= newest)
+            && handled.is_some_and(|handled| handled.contains(mark.position.sequence))
+    }
+
     /// The newest event that the record may cover.
     pub fn newest(&self) -> Option<StreamMark> {
         self.newest.map(|(stored, sequence, epoch)| StreamMark::new(Position { epoch, sequence }, stored))

@@ -124,6 +124,7 @@ impl Context {
     fn outgoing<M: Message>(&self, message: M, place: usize) -> Result<Outgoing, Invalid> {
         let mut envelope = Envelope::caused_by(Some(&self.cause()), &[])?.unwrap_or_default();
         envelope.set_id(self.staged_id(place));
+        envelope.cause_name = Some(self.name().into());
         envelope.source = Some(self.node().into());
         Outgoing::of(message, *envelope)
     }

@@ -1,5 +1,6 @@
 //! Operating on jobs by wire name, for the dashboard, the CLI and tests.
 mod error;
+mod history;
 mod listing;
 mod mailbox;
 mod report;
@@ -11,6 +12,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 pub use error::{JobAdminError, JobAdminErrorKind};
+pub use history::{HistoryDetail, HistoryEntry, KeyHistory};
 pub use mailbox::JobMailbox;
 pub use report::{JobPhase, JobReport, WorkflowPage};
 pub use request::{JobReply, JobRequest, NewJob};

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use tracing::info;
 use uuid::Uuid;
 
-use super::{JobAdmin, JobAdminError, JobAdminErrorKind, JobReport, WorkflowPage};
+use super::{JobAdmin, JobAdminError, JobAdminErrorKind, JobReport, KeyHistory, WorkflowPage};
 use crate::runtime::report::erasure::Erasure;
 use crate::runtime::report::pauses::HandlerPause;
 
@@ -61,6 +61,15 @@ pub enum JobRequest {
     },
     /// Calls [`PauseAdmin::list`](crate::report::PauseAdmin::list).
     ListPauses,
+    /// Calls [`Mediator::history_page`](crate::Mediator::history_page).
+    History {
+        /// The key of the messages.
+        key: String,
+        /// The key's tenant. A service without tenants ignores it.
+        tenant: Option<String>,
+        /// The `next` of the previous page.
+        next: Option<String>,
+    },
     /// Calls [`Mediator::erase`](crate::Mediator::erase).
     Erase {
         /// The key of the messages.
@@ -108,6 +117,8 @@ pub enum JobReply {
     },
     /// The pauses that `Pause` has stored, `Resume` has ended, or `ListPauses` has found.
     Pauses(Vec<HandlerPause>),
+    /// The reply to `History`.
+    History(KeyHistory),
     /// The reply to `Erase`.
     Erasure(Erasure),
 }
@@ -165,6 +176,11 @@ impl JobAdmin {
             JobRequest::Erase { key, tenant, preview } => {
                 self.mediator.erase_for(tenant.as_deref(), &key, preview).await.map(JobReply::Erasure)
             }
+            JobRequest::History { key, tenant, next } => self
+                .mediator
+                .history_for(tenant.as_deref(), key, next.as_deref())
+                .await
+                .map(JobReply::History),
             JobRequest::ListPauses => self.mediator.pauses().list().await.map(JobReply::Pauses),
         }
     }

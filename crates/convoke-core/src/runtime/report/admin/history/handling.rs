@@ -1,0 +1,97 @@
+//! What this service's groups and projections did with an event.
+use super::{
+    PageSearch,
+    page::{HistoryDetail, UNFINISHED, UNKNOWN},
+};
+use crate::{
+    BoxError,
+    backend::{
+        projection::{LOCAL_EPOCH, Place, ProjectionKey, ProjectionRecord},
+        store::{ClaimKey, ClaimStatus, VersionedRecord},
+        transport::{Incoming, PARTITIONS, ProgressRecord, StreamMark, partition_of},
+    },
+};
+
+/// The numbers of ranges into which a group's partitions can be divided. Each range has a record of progress.
+const RANGE_COUNTS: [u8; 5] = [16, 8, 4, 2, 1];
+/// The group that stores events for workflows, which are shown as jobs instead.
+const WAITS: &str = "waits";
+
+impl PageSearch<'_> {
+    pub(super) async fn handling_of(&self, event: &Incoming) -> Result<Vec<HistoryDetail>, BoxError> {
+        let mut details = Vec::new();
+        for handler in &self.search.node.activity.handlers {
+            let info = &handler.info;
+            match (info.read.projection, info.options.group) {
+                _ if info.name != &*event.name => {}
+                (Some(name), _) => {
+                    details.push(self.detail(name, self.in_projection(name, event).await?, None, None))
+                }
+                (_, Some(group)) if group != WAITS => {
+                    details.push(self.detail(
+                        &info.title,
+                        self.in_group(group, &info.title, event).await?,
+                        None,
+                        None,
+                    ));
+                }
+                _ => {}
+            }
+        }
+        Ok(details)
+    }
+
+    async fn in_group(&self, group: &str, handler: &str, event: &Incoming) -> Result<&'static str, BoxError> {
+        let (stores, scope) = (&self.search.node.stores, format!("{}:{group}", self.scope()));
+        let claim = ClaimKey { scope: format!("{scope}:{handler}"), key: event.envelope.id().to_string() };
+        match stores.idempotency.look(&claim).await? {
+            ClaimStatus::Done(_) => return Ok("handled"),
+            ClaimStatus::Held { .. } => return Ok("running"),
+            ClaimStatus::Free { .. } => return Ok(UNFINISHED),
+            _ => {}
+        }
+        let Some((position, stored)) =
+            event.position.zip(event.stored).filter(|(at, _)| at.epoch != LOCAL_EPOCH)
+        else {
+            return Ok(UNKNOWN);
+        };
+        for count in RANGE_COUNTS {
+            let index = partition_of(self.search.key) / (PARTITIONS / count);
+            let range =
+                if count == RANGE_COUNTS[0] { format!("{index:02}") } else { format!("{index}of{count}") };
+            let record =
+                VersionedRecord::<ProgressRecord>::load(&stores.inbox, format!("{scope}:progress:{range}"))
+                    .await?
+                    .value;
+            if record.is_in_epoch(position.epoch)
+                && record.has_handled(&event.name, handler, StreamMark::new(position, stored))
+            {
+                // Only the claim told a handled event from one that was dead-lettered long ago.
+                return Ok("settled");
+            }
+        }
+        Ok(UNKNOWN)
+    }
+
+    async fn in_projection(&self, name: &str, event: &Incoming) -> Result<&'static str, BoxError> {
+        let store = self.search.node.stores.outbox.as_ref().and_then(|outbox| outbox.projections());
+        let Some((store, place)) = store.zip(event.position.map(Place::from)) else { return Ok(UNKNOWN) };
+        let Some(stored) = store.load(&ProjectionKey::new(self.scope(), name)).await? else {
+            return Ok(UNKNOWN);
+        };
+        let record = ProjectionRecord::decode(&stored)?;
+        Ok(match record.position >= place {
+            true if record.skipped == 0 && record.incomplete.is_none() => "applied",
+            true => "passed, but the projection lacks some events",
+            // Without a broker, a projection counts the kept events, and not those of the bus.
+            false if record.position.epoch != place.epoch => UNKNOWN,
+            false if record.obstacle.is_some() => "waiting, because the projection has stopped",
+            false => "waiting",
+        })
+    }
+
+    fn scope(&self) -> String {
+        let identity = &self.search.node.identity;
+        format!("{}:{}", identity.namespace, identity.service)
+    }
+}
