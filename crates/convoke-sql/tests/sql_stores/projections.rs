@@ -3,7 +3,7 @@ use std::{sync::Arc, time::Duration};
 
 use convoke_core::backend::{
     outbox::{OutboxStore, RelaySettings, RowResult, SlotLease},
-    projection::{HistoryPage, ProjectionKey, ProjectionStore},
+    projection::{HistoryPage, KeptEvent, ProjectionKey, ProjectionStore},
     store::StoreErrorKind,
     transport::Position,
 };
@@ -99,6 +99,35 @@ async fn a_user_who_may_not_create_tables_still_migrates_an_old_database() {
     claim(&stores, "works").await.expect("everything else works");
     let store = stores.projections().expect("SQL stores have projections");
     assert_eq!(store.list("convoke:orders").await.expect_err("no tables").kind(), StoreErrorKind::Refused);
+}
+
+async fn pages_through_a_long_key<D: SqlDatabase>(pool: &Pool<D>) {
+    // The keys are too long for an index, and differ only at their end.
+    let start: String = (0..200).map(|_| Uuid::now_v7().to_string()).collect();
+    let (store, keys) = (projections(pool).await, ["a", "b"].map(|end| format!("{start}{end}")));
+    let event = |key: &String| {
+        let (position, now) = (Position { epoch: 0, sequence: 0 }, std::time::SystemTime::now());
+        let mut event = KeptEvent::new(position, Uuid::now_v7(), "placed".to_owned(), now, "bytes".into());
+        event.key = Some(key.clone());
+        event
+    };
+    let events: Vec<_> = keys.iter().cycle().take(6).map(event).collect();
+    store.append("convoke:orders", &events).await.expect("they are kept");
+    let page = async |scope, before| {
+        let found = store.history_of_key(scope, &keys[0], before, 2).await.expect("it responds");
+        Vec::from_iter(found.iter().map(|event| event.position.sequence))
+    };
+    assert_eq!(page("convoke:orders", None).await, [5, 3]);
+    assert_eq!(page("convoke:orders", Some(Position { epoch: 0, sequence: 3 })).await, [1]);
+    assert!(page("convoke:other", None).await.is_empty());
+}
+
+#[tokio::test]
+async fn the_history_of_a_key_is_read_newest_first_however_long_the_key_is() {
+    let file = SqliteFile::new();
+    pages_through_a_long_key(&file.pool().await).await;
+    let Some(server) = PostgresServer::start_or_skip("history by key").await else { return };
+    pages_through_a_long_key(&migrated(&server).await).await;
 }
 
 async fn forgets_expired_ids<D: SqlDatabase>(pool: &Pool<D>) {
