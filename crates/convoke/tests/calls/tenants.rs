@@ -5,7 +5,8 @@ use std::{
 };
 
 use convoke::{
-    App, Command, Context, Event, Failure, Handled, Mediator, Outcome, Query, SendError, Tick, handlers,
+    App, Caller, Command, Context, Event, Failure, Handled, Mediator, Outcome, Query, SendError, Tick,
+    handlers,
     job::{JobErrorKind, JobState},
 };
 use convoke_testing::TestApp;
@@ -215,6 +216,56 @@ async fn operators_name_a_job_by_its_tenant_and_key() {
     jobs.cancel(name, "globex/k").await.unwrap();
     app.settled().await;
     assert_eq!((end_of(&acme).await, end_of(&globex).await.as_deref()), (None, Some("cancelled")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handler_is_bound_to_its_tenant_in_edition_2027_or_with_a_caller() {
+    #[derive(Clone, Serialize, Deserialize, Command)]
+    #[command(name = "tenants.withdraw.v1", reply = bool)]
+    struct Withdraw(uuid::Uuid);
+
+    #[convoke::handler]
+    async fn withdraw(Withdraw(id): Withdraw, cx: &Context) -> Outcome<Withdraw> {
+        Ok(cx.mediator().cancel(id).await?)
+    }
+
+    for (is_2027, has_caller) in [(false, false), (false, true), (true, false)] {
+        let app = App::new("desk").tenant("tenant").function(withdraw);
+        let app = TestApp::start(if is_2027 { app.edition(2027) } else { app }).await;
+        let ann = Caller::new("ann").with_tenant("acme");
+        let acme = if has_caller { app.with_caller(ann) } else { app.with_header("tenant", "acme") };
+        for (owner, is_removed) in [("acme", true), ("globex", !is_2027 && !has_caller)] {
+            let job =
+                app.enqueue(Withdraw(uuid::Uuid::nil())).header("tenant", owner).after(HOUR).await.unwrap();
+            assert_eq!(
+                acme.send(Withdraw(job.id)).await.unwrap(),
+                is_removed,
+                "{owner}, {is_2027}, {has_caller}"
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_sender_of_an_event_without_a_tenant_gets_the_error_in_edition_2027() {
+    #[derive(Clone, Serialize, Deserialize, Command)]
+    #[command(name = "tenants.announce.v1")]
+    struct Announce(String);
+
+    #[convoke::handler]
+    async fn announce(Announce(tenant): Announce, cx: &Context) -> Outcome<Announce> {
+        cx.publish(Paid { order: 1, cents: 1 }).header("tenant", tenant);
+        Ok(())
+    }
+
+    let app = TestApp::start(App::new("desk").edition(2027).tenant("tenant").function(announce)).await;
+    assert!(matches!(app.publish(Paid { order: 1, cents: 2 }).await, Err(SendError::Invalid(_))));
+    let acme = app.with_header("tenant", "acme");
+    let staged = acme.send(Announce("a/b".to_owned())).await.unwrap_err();
+    assert!(format!("{staged:?}").contains("cannot stage `tenants.paid.v1`"), "{staged:?}");
+    acme.send(Announce("globex".to_owned())).await.unwrap();
+    app.settled().await;
+    assert_eq!(app.published::<Paid>(), [Paid { order: 1, cents: 1 }]);
 }
 
 #[tokio::test(start_paused = true)]

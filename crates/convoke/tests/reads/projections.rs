@@ -59,6 +59,23 @@ async fn a_bad_event_stops_a_projection_until_it_is_fixed_or_skipped_on_sqlite()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_operators_skip_holds_for_every_version_of_the_projection() {
+    let lab = Lab::sqlite().await;
+    let app = v1("n1").function(crate::service::sum_v2);
+    let node = lab.start(app).await;
+    lab.controls.poison.store(2, Ordering::SeqCst);
+    publish(&node.mediator(), 1..4).await;
+    reports(&node, "`sum_v1`: a bad number").await;
+    reports(&node, "`sum_v2`: a bad number").await;
+    let of_a_user = node.mediator().with_caller(convoke::Caller::new("ann")).projections().unwrap();
+    assert!(of_a_user.skip("sums.v2").await.unwrap_err().to_string().contains("as_operator"));
+    assert!(of_a_user.list().await.is_err() && of_a_user.forget("sums.v2").await.is_err());
+    node.mediator().projections().unwrap().skip("sums.v2").await.unwrap().unwrap();
+    lab.has_fold("v2", Fold::of([1, 3])).await;
+    lab.has_fold("v1", Fold::of([1, 3])).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_unreadable_event_stops_a_projection_but_not_the_history() {
     let Some(lab) = Lab::postgres("unreadable").await else { return };
     let node = lab.start(v1("n1").keeps::<Added>()).await;
