@@ -88,6 +88,19 @@ impl DeadLetterDesk {
         }
     }
 
+    /// Returns a dead letter as a list shows it, if it still exists and matches the filter.
+    pub(crate) async fn listed(
+        &self,
+        number: u64,
+        filter: &DeadFilter,
+    ) -> Result<Option<ShownLetter>, CommandFailure> {
+        let letter = self.letters.show(number, soon()).await.map_err(failed)?;
+        Ok(letter
+            .filter(|letter| filter.letters().matches(letter))
+            .as_ref()
+            .map(ShownLetter::without_payload))
+    }
+
     /// Returns one dead letter in full.
     ///
     /// # Errors

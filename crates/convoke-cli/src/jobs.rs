@@ -4,6 +4,7 @@
 mod desk;
 pub(crate) mod erase;
 pub(crate) mod history;
+pub(crate) mod letter_search;
 pub(crate) mod pauses;
 mod shown;
 

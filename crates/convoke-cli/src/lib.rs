@@ -73,6 +73,14 @@ pub async fn run_command_line(line: CommandLine) -> Exit {
                 async { dead_letters(&command, Some(&node), &settings::load(&global)?, &printer).await };
             finish(replay, true, &printer).await
         }
+        Action::FindDead { key, tenant, filter, page, global } => {
+            let printer = Printer::new(global.output);
+            let list = async {
+                jobs::letter_search::list((key, tenant), (filter, page), &settings::load(&global)?, &printer)
+                    .await
+            };
+            finish(list, false, &printer).await
+        }
         Action::Extra { command, global } => {
             let printer = Printer::new(global.output);
             let extra = async { perform_extra(&command, &settings::load(&global)?, &printer).await };

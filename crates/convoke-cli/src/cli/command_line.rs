@@ -2,12 +2,16 @@
 use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use super::{
-    BulkFlags, Cli, DeadCommand, EnqueueFlags, EraseFlags, Global, GroupCommand, HistoryFlags, JobsCommand,
-    MigrateFlags, PauseFlags, ProjectionCommand, ResumeFlags, Run, ScheduleCommand, StoreCommand,
+    BulkFlags, Cli, DeadCommand, DeadFilter, EnqueueFlags, EraseFlags, Global, GroupCommand, HistoryFlags,
+    JobsCommand, ListFlags, MigrateFlags, PauseFlags, ProjectionCommand, ResumeFlags, Run, ScheduleCommand,
+    StoreCommand,
 };
 
 /// The id of `dead replay --on`.
 const ON: &str = "on";
+/// The ids of `dead list --key` and `--tenant`.
+const KEY: &str = "key";
+const TENANT: &str = "tenant";
 
 /// The parsed arguments of the program `convoke`. Pass them to [`run_command_line`](crate::run_command_line).
 #[derive(Debug)]
@@ -16,8 +20,22 @@ pub struct CommandLine(pub(crate) Action);
 #[derive(Debug)]
 pub(crate) enum Action {
     Cli(Cli),
-    ReplayOn { node: String, flags: BulkFlags, global: Global },
-    Extra { command: ExtraCommand, global: Global },
+    ReplayOn {
+        node: String,
+        flags: BulkFlags,
+        global: Global,
+    },
+    FindDead {
+        key: Option<String>,
+        tenant: Option<String>,
+        filter: DeadFilter,
+        page: ListFlags,
+        global: Global,
+    },
+    Extra {
+        command: ExtraCommand,
+        global: Global,
+    },
 }
 
 // No doc comment: clap would take it for the description of the program.
@@ -102,8 +120,19 @@ impl CommandFactory for CommandLine {
         let on = Arg::new(ON).long(ON).value_name("NODE").help(
             "Runs per-node handlers on this node instead of the one that failed. Use it if that one is gone for good",
         );
-        let add_on = |command: Command| match command.get_name() {
+        let search = [
+            Arg::new(KEY)
+                .long(KEY)
+                .value_name("KEY")
+                .help("Only messages with this key or idempotency key. Needs a running node"),
+            Arg::new(TENANT)
+                .long(TENANT)
+                .value_name("NAME")
+                .help("Only messages of this tenant. Needs a running node"),
+        ];
+        let add_flags = |command: Command| match command.get_name() {
             "replay" => command.arg(on.clone()),
+            "list" => command.args(search.clone()),
             _ => command,
         };
         // In `Cli`, `history` is another name for `way`. Here it is a command of its own.
@@ -113,7 +142,7 @@ impl CommandFactory for CommandLine {
         };
         ExtraCommand::augment_subcommands(Cli::command().mut_subcommands(without_alias)).mut_subcommands(
             |command| match command.get_name() {
-                "dead" => command.mut_subcommands(add_on),
+                "dead" => command.mut_subcommands(add_flags),
                 _ => command,
             },
         )
@@ -131,11 +160,18 @@ impl FromArgMatches for CommandLine {
                 (ExtraCommand::from_arg_matches(matches)?, Global::from_arg_matches(matches)?);
             return Ok(Self(Action::Extra { command, global }));
         }
+        let list = matches.subcommand_matches("dead").and_then(|dead| dead.subcommand_matches("list"));
+        let [key, tenant] = [KEY, TENANT].map(|id| list?.get_one::<String>(id).cloned());
         let replay = matches.subcommand_matches("dead").and_then(|dead| dead.subcommand_matches("replay"));
         Ok(Self(
             match (Cli::from_arg_matches(matches)?, replay.and_then(|replay| replay.get_one::<String>(ON))) {
                 (Cli { command: Run::Dead { command: DeadCommand::Replay(flags) }, global }, Some(node)) => {
                     Action::ReplayOn { node: node.clone(), flags, global }
+                }
+                (Cli { command: Run::Dead { command: DeadCommand::List { filter, page } }, global }, _)
+                    if key.is_some() || tenant.is_some() =>
+                {
+                    Action::FindDead { key, tenant, filter, page, global }
                 }
                 (cli, _) => Action::Cli(cli),
             },

@@ -261,3 +261,30 @@ async fn an_old_key_is_behind_the_first_page_and_only_its_tenant_finds_it() {
         assert_eq!(other.history(key).await.expect("a history").entries, []);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dead_letters_are_listed_by_key_and_tenant_while_a_node_runs() {
+    let Some(server) = NatsServer::builder().start_or_skip("dead letters by key").await else { return };
+    let url = server.url();
+    let run = |flags: &[&str]| {
+        block_in_place(|| convoke(&[&["dead", "list", "--nats", &url, "--output", "json"], flags].concat()))
+    };
+    let numbers = |flags: &[&str]| {
+        let page = run(flags).ended(0).json();
+        Vec::from_iter(
+            page["letters"].as_array().expect("a list").iter().filter_map(|one| one["number"].as_u64()),
+        )
+    };
+    let node = on_nats(App::new("kiosk").node("n1").tenant("tenant").function(book), &url).await;
+    for (place, (tenant, order)) in [("acme", "1"), ("globex", "1"), ("acme", "2")].into_iter().enumerate() {
+        let paid = Paid { order: order.to_owned() };
+        node.mediator().with_header("tenant", tenant).publish(paid).await.expect("it is stored");
+        eventually_within(PATIENCE, "it is dead-lettered", async || numbers(&[]).len() > place).await;
+    }
+    let all = numbers(&[]);
+    assert_eq!(numbers(&["--key", "1"]), all[..2]);
+    assert_eq!(numbers(&["--tenant", "acme"]), [all[0], all[2]]);
+    assert_eq!(numbers(&["--key", "1", "--tenant", "globex"]), [all[1]]);
+    node.stop().await;
+    run(&["--key", "1"]).ended(1);
+}

@@ -1,6 +1,7 @@
 //! Operating on jobs by wire name, for the dashboard, the CLI and tests.
 mod error;
 mod history;
+mod letter_search;
 mod listing;
 mod mailbox;
 mod report;

@@ -70,6 +70,15 @@ pub enum JobRequest {
         /// The `next` of the previous page.
         next: Option<String>,
     },
+    /// Searches one page of the service's dead letters.
+    FindDeadLetters {
+        /// The key or the idempotency key of their messages, or `None` for any.
+        key: Option<String>,
+        /// Their tenant, or `None` for any.
+        tenant: Option<String>,
+        /// The number after which the page starts.
+        after: u64,
+    },
     /// Calls [`Mediator::erase`](crate::Mediator::erase).
     Erase {
         /// The key of the messages.
@@ -119,6 +128,15 @@ pub enum JobReply {
     Pauses(Vec<HandlerPause>),
     /// The reply to `History`.
     History(KeyHistory),
+    /// The reply to `FindDeadLetters`.
+    DeadLetters {
+        /// The numbers of those that match, in ascending order.
+        numbers: Vec<u64>,
+        /// How many may have the key, but could not be decoded.
+        unread: usize,
+        /// The number after which the next page starts, or `None` on the last page.
+        next: Option<u64>,
+    },
     /// The reply to `Erase`.
     Erasure(Erasure),
 }
@@ -181,6 +199,9 @@ impl JobAdmin {
                 .history_for(tenant.as_deref(), key, next.as_deref())
                 .await
                 .map(JobReply::History),
+            JobRequest::FindDeadLetters { key, tenant, after } => {
+                self.find_dead_letters(key.as_deref(), tenant.as_deref(), after).await
+            }
             JobRequest::ListPauses => self.mediator.pauses().list().await.map(JobReply::Pauses),
         }
     }
