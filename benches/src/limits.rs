@@ -2,6 +2,7 @@
 
 pub(crate) mod backlog;
 pub(crate) mod rate;
+pub(crate) mod tenants;
 
 use std::time::Duration;
 

@@ -127,6 +127,8 @@ enum JobBench {
     Backlog,
     /// The throughput of a rate-limited backlog, next to its rate.
     Rate,
+    /// A quiet tenant's latency, next to another tenant's backlog of the same command and without one.
+    Tenants,
     /// Exclusive commands with distinct keys, next to the same commands without `exclusive`.
     Exclusive,
     /// A job's `state`, next to a repeated `send` that gets the stored reply.
@@ -142,6 +144,7 @@ impl JobBench {
         match self {
             Self::Backlog => limits::backlog::run,
             Self::Rate => limits::rate::run,
+            Self::Tenants => limits::tenants::run,
             Self::Exclusive => idempotent::exclusive::run,
             Self::State => jobs::state,
             Self::Waiting => jobs::waiting::run,

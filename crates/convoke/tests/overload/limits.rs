@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod exclusive;
+mod fairness;
 mod leases;
 #[cfg(all(unix, feature = "nats", feature = "redis", feature = "postgres", feature = "sqlite"))]
 mod on_servers;

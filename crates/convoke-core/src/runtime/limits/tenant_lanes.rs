@@ -15,8 +15,14 @@ pub(super) struct TenantLanes {
     /// Names the handler in the claims of the rates.
     subject: String,
     pub(super) rate: Option<(u32, Duration)>,
-    /// The lanes, and how many were in use at the last sweep.
-    table: Mutex<(HashMap<Arc<str>, Arc<TenantLane>>, usize)>,
+    table: Mutex<LaneTable>,
+}
+
+#[derive(Default)]
+struct LaneTable {
+    lanes: HashMap<Arc<str>, Arc<TenantLane>>,
+    /// The number of lanes that were in use at the last sweep.
+    in_use: usize,
 }
 
 /// The line of one tenant. Messages without a tenant share one.
@@ -37,7 +43,7 @@ impl TenantLanes {
     }
 
     pub(super) fn lane(&self, tenant: Option<&str>, places: usize) -> Arc<TenantLane> {
-        let (tenant, (lanes, in_use)) = (tenant.unwrap_or_default(), &mut *self.table.lock());
+        let (tenant, LaneTable { lanes, in_use }) = (tenant.unwrap_or_default(), &mut *self.table.lock());
         if let Some(lane) = lanes.get(tenant) {
             return lane.clone();
         }
