@@ -82,6 +82,8 @@ enum Bench {
     Steps(Plan),
     /// Fresh queries beside plain ones, and the rebuild of a projection beside a bare sqlx loop.
     Reads(Plan),
+    /// The first page of a key's history in a full default stream of 1 GiB, beside one of 10,000 events.
+    History(Plan),
     /// Backlogs, limits and jobs. Name some of them, or none for all.
     Jobs {
         #[arg(value_enum)]
@@ -228,6 +230,7 @@ fn main() -> ExitCode {
         Bench::Outbox(plan) => measured(&plan, &[outbox::run]),
         Bench::Steps(plan) => measured(&plan, &[steps::run]),
         Bench::Reads(plan) => measured(&plan, &[reads::fresh::run, reads::rebuild::run]),
+        Bench::History(plan) => measured(&plan, &[reads::history::run]),
         Bench::Jobs { only, plan } => measured(&plan, &JobBench::measures(&only)),
         Bench::PostgresPeers(plan) => measured(&plan, &[postgres_peers::jobs, postgres_peers::steps]),
         Bench::WithoutNats(plan) => {
@@ -283,6 +286,7 @@ const ALL: &[Measure] = &[
     steps::run,
     reads::fresh::run,
     reads::rebuild::run,
+    reads::history::run,
     cluster::run,
     idle::run,
     growth::run,

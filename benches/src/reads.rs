@@ -1,6 +1,7 @@
 //! The query side: what `fresh` costs a query, and how fast a projection is rebuilt.
 
 pub(crate) mod fresh;
+pub(crate) mod history;
 pub(crate) mod rebuild;
 
 use convoke::{Event, Mediator};
