@@ -10,7 +10,7 @@
 //! | Generate an OpenAPI document | [`ApiRouter`], [`openapi_route`] |
 //! | Return problem+json errors | [`ProblemDetails`], [`fallbacks`] |
 //! | Serve health checks | [`health_routes`] |
-//! | Authenticate and rate-limit clients | [`bearer`], [`rate_limit`] |
+//! | Authenticate and rate-limit clients | [`authenticate()`], [`bearer`], [`rate_limit`] |
 //! | Serve with timeouts and graceful shutdown | [`serve_node`], [`serve`], [`ServeConfig`] |
 //! | Reach the leader | [`redirect_to_leader`], [`HttpForwarder`] |
 //! | Serve the dashboard | `dashboard`, with the feature of the same name |
@@ -45,6 +45,7 @@
 //! }
 //! ```
 
+mod authenticate;
 #[cfg(feature = "dashboard")]
 mod dashboard;
 mod event_stream;
@@ -64,6 +65,7 @@ mod route;
 mod serve;
 mod upgrade;
 
+pub use authenticate::{Authenticate, Authenticated, authenticate};
 pub use convoke_core::Problem;
 #[cfg(feature = "dashboard")]
 pub use dashboard::{Dashboard, dashboard};

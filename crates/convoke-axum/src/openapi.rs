@@ -51,6 +51,8 @@ pub struct ApiRouter<S = Mediator> {
     router: Router<S>,
     operations: Vec<ApiOperation>,
     jobs: Vec<ApiJob>,
+    /// The numbers of operations and of jobs, from the first, that need a caller.
+    authenticated: (usize, usize),
 }
 
 /// A route that serves the state of a job.
@@ -76,7 +78,7 @@ where
     S: Clone + Send + Sync + 'static,
 {
     fn default() -> Self {
-        Self { router: Router::new(), operations: Vec::new(), jobs: Vec::new() }
+        Self { router: Router::new(), operations: Vec::new(), jobs: Vec::new(), authenticated: (0, 0) }
     }
 }
 
@@ -165,11 +167,27 @@ where
         self
     }
 
+    /// Authenticates the routes that were added so far, and lists their 401 and 403 responses.
+    #[must_use]
+    pub fn authenticate(mut self, layer: crate::Authenticate) -> Self {
+        self.authenticated = (self.operations.len(), self.jobs.len());
+        self.router = self.router.route_layer(layer);
+        self
+    }
+
     /// Returns the OpenAPI document for the routes added so far. You can then add other routes, servers and
     /// security schemes to it.
     #[must_use]
     pub fn openapi(&self, title: &str, version: &str) -> Value {
-        document::document(&self.operations, &self.jobs, title, version)
+        let mut document = document::document(&self.operations, &self.jobs, title, version);
+        let operations = self.operations[..self.authenticated.0].iter().map(|one| (&one.path, one.method));
+        let jobs = self.jobs[..self.authenticated.1].iter().map(|job| (&job.path, "GET"));
+        for (path, method) in operations.chain(jobs) {
+            let listed = &mut document["paths"][path][method.to_ascii_lowercase()]["responses"];
+            listed["401"] = responses::failure("The caller is missing, or could not be verified.");
+            listed["403"] = responses::failure("The caller may not do this.");
+        }
+        document
     }
 }
 

@@ -35,7 +35,7 @@ pub use source::{FromBody, FromQuery, Source};
 
 use observed::ObservedRequest;
 use reply::{ReplyFormat, RouteOutcome};
-use request::{accepted, idempotency_key, key_of, path_segment};
+use request::{accepted, bad_key, idempotency_key, is_key_of_an_authenticated, key_of, path_segment};
 
 /// An axum handler that sends a message. Pass it to `post(..)` or `get(..)`.
 ///
@@ -50,7 +50,8 @@ use request::{accepted, idempotency_key, key_of, path_segment};
 ///
 /// The `Idempotency-Key` header sets the key of an idempotent command. A stored response has the header
 /// `Idempotent-Replayed: true`. On any other command the key is rejected, because it would have no effect.
-/// All clients share one key space unless you separate them with [`caller`](Self::caller), or by
+/// All clients share one key space unless you separate them with [`authenticate`](crate::authenticate()), with
+/// [`caller`](Self::caller), or by
 /// [tenant](convoke_core::App::tenant).
 pub struct Route<M: Message, F, R = <M as Message>::Reply> {
     source: F,
@@ -344,6 +345,12 @@ impl<M: Message, F, R: Serialize + 'static> Route<M, F, R> {
         let caller = self.caller.as_ref().map(|name| name(&request));
         let key = idempotency_key::<M>(request.headers(), caller.as_deref());
         let key = key.map_err(|refused| Box::new(refused.into_response()))?;
+        if key.as_deref().is_some_and(is_key_of_an_authenticated)
+            && caller.is_none()
+            && mediator.caller().is_none()
+        {
+            return Err(Box::new(bad_key("keys of the form `~tenant:id:key` are reserved").into_response()));
+        }
         let (accepts, limits) = (accepted(request.headers()), mediator.limits());
         let request_key = |given: String, fingerprint| {
             let key = caller.as_deref().map_or_else(|| given.clone(), |caller| key_of(caller, &given));

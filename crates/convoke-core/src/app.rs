@@ -1,3 +1,4 @@
+mod caller;
 mod check;
 mod groups;
 mod live;
@@ -78,6 +79,7 @@ pub struct App {
     registry: Registry,
     wraps: Vec<Wrap>,
     carried: Vec<String>,
+    caller_rules: crate::runtime::claim::request_mark::CallerRules,
     tenant_header: Option<String>,
     live: LiveListeners,
     awaited: HashSet<&'static str>,
@@ -119,6 +121,7 @@ impl App {
             registry: Registry::default(),
             wraps: Vec::new(),
             carried: Vec::new(),
+            caller_rules: crate::runtime::claim::request_mark::CallerRules::default(),
             tenant_header: None,
             live: LiveListeners::default(),
             awaited: HashSet::new(),

@@ -33,6 +33,15 @@ use crate::{
 pub trait Handler<M: Message, Slot = Sole>: Send + Sync + 'static {
     /// Handles one message.
     fn handle(&self, message: M, cx: &Context) -> impl Future<Output = Outcome<M>> + Send;
+
+    /// Checks that the message's caller may have its stored reply. Generated code asks each extractor.
+    #[doc(hidden)]
+    fn check_replay(
+        &self,
+        _: &Context,
+    ) -> impl Future<Output = Result<(), crate::message::outcome::Fault>> + Send {
+        async { Ok(()) }
+    }
 }
 
 /// The only handler of a message in a service.

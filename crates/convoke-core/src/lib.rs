@@ -44,6 +44,7 @@ pub use message::{
     Command, Event, Invalid, Message, MessageKind, Query, Violation,
     caller::Caller,
     codec,
+    denied::Denied,
     error::{DeliveryError, Executed, SendError},
     outcome::{Failure, Fault, Handled, Never, OrFault, Outcome, Rejection},
     problem::Problem,

@@ -1,5 +1,6 @@
 pub(crate) mod caller;
 pub mod codec;
+pub(crate) mod denied;
 pub(crate) mod envelope;
 pub(crate) mod error;
 pub(crate) mod outcome;

@@ -279,7 +279,8 @@ fn add_what_was_added(headers: &HeaderMap, envelope: &mut Envelope) -> Result<()
             added = added.and(envelope.headers.insert(user, value));
         }
     }
-    added
+    let malformed = "the header `x-convoke-caller` must look like `id=ann tenant=acme role=admin`";
+    added.and_then(|()| envelope.caller().map(drop).map_err(|_| malformed))
 }
 
 #[cfg(test)]
@@ -343,6 +344,13 @@ mod tests {
         let mut headers = HeaderMap::new();
         headers.insert("content-type", "text/plain");
         assert!(read(&message(None, Some(headers))).expect_err("unknown").contains("text/plain"));
+    }
+
+    #[test]
+    fn a_malformed_caller_is_not_an_anonymous_one() {
+        let mut headers = headers(&envelope(), Codec::Json);
+        headers.insert("x-convoke-caller", "ann");
+        assert!(read(&message(None, Some(headers))).is_err());
     }
 
     #[test]

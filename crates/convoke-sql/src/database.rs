@@ -1,6 +1,7 @@
 //! What the stores need of a database.
 pub(crate) mod check;
 pub(crate) mod interrupt;
+pub(crate) mod row_security;
 pub(crate) mod sqlite_file;
 
 use std::time::Duration;

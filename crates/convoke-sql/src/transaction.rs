@@ -25,7 +25,7 @@ use tokio::{
 
 use crate::{
     base::error::{code_of, describe, ends_connection, is_outage, is_stale_statement, store_error},
-    database::SqlDatabase,
+    database::{SqlDatabase, SqlValue, row_security::SET_CALLER, within},
     pool::{Lanes, connection::LaneConnection, shared_transaction::SharedTransactions, turns::HandlerTurns},
     records::{claims::Claims, outbox::OutboxSlots},
 };
@@ -233,6 +233,24 @@ impl<D: SqlDatabase> Transactions<D> {
 
     /// Begins the running handler's transaction, or borrows that of its projection's batch.
     pub(crate) async fn begin(self: &Arc<Self>, cx: &Context) -> Result<Tx<D>, StoreError> {
+        if !cx.has_row_security() {
+            return self.begin_or_borrow(cx).await;
+        }
+        if D::ONE_WRITER {
+            return Err(StoreError::refused(
+                "SQLite has no row-level security: use Postgres, or remove `.row_security()`",
+            ));
+        }
+        let (mut tx, caller) = (self.begin_or_borrow(cx).await?, cx.caller());
+        let values = [cx.tenant().unwrap_or_default(), caller.as_ref().map_or("", convoke_core::Caller::id)];
+        if let Some(transaction) = &mut tx.transaction {
+            let set = within::<D, _>(transaction.fetch(&SET_CALLER, &values.map(SqlValue::Text))).await;
+            transaction.noted(set).map_err(store_error)?;
+        }
+        Ok(tx)
+    }
+
+    async fn begin_or_borrow(self: &Arc<Self>, cx: &Context) -> Result<Tx<D>, StoreError> {
         if let Some(lent) = cx.lent_transaction() {
             cx.recognize_outages(is_outage);
             let tx = HandlerTransaction::borrow(lent, self)?;

@@ -114,12 +114,12 @@ pub use convoke_core::config_file;
 #[doc(hidden)]
 pub use convoke_core::*;
 pub use convoke_core::{
-    App, BoxError, BoxFuture, Caller, Catalog, Command, Config, Context, DeliveryError, Error, ErrorKind,
-    Event, Executed, Extract, Failure, Fault, Fence, Handled, Handler, Invalid, LeaderInfo, Leadership,
-    Mediator, Message, MessageKind, Never, Node, NotLeader, OrFault, Outcome, Problem, Profile, Provide,
-    Query, Rejection, SendError, Service, Singleton, SingletonContext, State, StatusCode, Stores, Tick,
-    Violation, backend, behavior, catalog, codec, crates, dead_letter, description, health, in_process, job,
-    projection, report, request, wiring,
+    App, BoxError, BoxFuture, Caller, Catalog, Command, Config, Context, DeliveryError, Denied, Error,
+    ErrorKind, Event, Executed, Extract, Failure, Fault, Fence, Handled, Handler, Invalid, LeaderInfo,
+    Leadership, Mediator, Message, MessageKind, Never, Node, NotLeader, OrFault, Outcome, Problem, Profile,
+    Provide, Query, Rejection, SendError, Service, Singleton, SingletonContext, State, StatusCode, Stores,
+    Tick, Violation, backend, behavior, catalog, codec, crates, dead_letter, description, health, in_process,
+    job, projection, report, request, wiring,
 };
 pub use convoke_macros::{Command, Event, Query, Service, handler, handlers};
 

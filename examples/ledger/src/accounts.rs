@@ -20,6 +20,7 @@ pub(crate) const TABLE: Migration = Migration::new(
 /// Runs once per tenant and idempotency key. A retry gets the stored reply.
 #[handler]
 pub async fn deposit(deposit: Deposit, cx: &Context, mut tx: AnyTx) -> Outcome<Deposit> {
+    cx.caller().map_or(Ok(()), |caller| caller.require("teller"))?; // there is no caller without a secret
     Ok(post(cx, &mut tx, &deposit.account, deposit.cents).await?)
 }
 

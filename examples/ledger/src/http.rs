@@ -4,33 +4,40 @@ use std::future::ready;
 use axum::{
     Router,
     extract::{Path, Query},
+    http::request::Parts,
     response::Response,
     routing::{get, post},
 };
 use convoke::{
     Mediator,
     http::{
-        Content, ProblemDetails, RequestMediator, command, command_with, event_stream, message_header,
-        query_with,
+        Content, ProblemDetails, RequestMediator, authenticate, command, command_with, event_stream,
+        message_header, query_with,
     },
 };
 use futures_util::{StreamExt, stream};
 use serde::Deserialize;
 
-use crate::messages::{Balance, Deposit, EntryPosted, GetBalance, ListEntries, Transfer};
+use crate::{
+    messages::{Balance, Deposit, EntryPosted, GetBalance, ListEntries, Transfer},
+    tokens,
+};
 
 const PAGE_DEFAULT: i64 = 50;
 
 /// Returns the ledger's routes.
 pub fn routes() -> Router<Mediator> {
-    Router::new()
+    let routes = Router::new()
         .route("/accounts/{id}/deposits", post(command_with(deposit)))
         .route("/transfers", post(command::<Transfer>()))
         .route("/accounts/{id}", get(query_with(|Path(account): Path<String>| GetBalance { account })))
         .route("/accounts/{id}/entries", get(query_with(entries)))
-        .route("/accounts/{id}/live", get(live))
-        // Clients can claim any tenant here. A real service takes it from a verified token, with `message_header_with`.
-        .route_layer(message_header("tenant", "X-Tenant"))
+        .route("/accounts/{id}/live", get(live));
+    let tenant = message_header("tenant", "X-Tenant");
+    // Without a secret, clients can claim any tenant.
+    let Some(secret) = std::env::var_os("LEDGER_JWT_SECRET") else { return routes.route_layer(tenant) };
+    let verify = move |request: Parts| ready(tokens::verify(&request.headers, secret.as_encoded_bytes()));
+    routes.route_layer(tenant.optional()).route_layer(authenticate(verify))
 }
 
 #[derive(Deserialize)]

@@ -6,6 +6,7 @@ pub mod accounts;
 mod http;
 pub mod messages;
 pub mod statements;
+mod tokens;
 
 use convoke::{App, sql::Migration};
 

@@ -130,12 +130,25 @@ impl Function<'_> {
                 #invoke
             }
         };
+        let checks = self.extractors().map(|(_, field, ty)| {
+            let root = self.root.at(ty.span());
+            quote_spanned!(ty.span()=> <#ty as #root::Extract>::check_replay(&self.#field, __cx).await?;)
+        });
+        let check_replay = self.extractors().next().map(|_| {
+            quote_spanned! {name.span()=>
+                async fn check_replay(&self, __cx: &#at_name::Context) -> #at_name::__private::Result<(), #at_name::Fault> {
+                    #(#checks)*
+                    #at_name::__private::Result::Ok(())
+                }
+            }
+        });
         let this = self.this();
         quote_spanned! {message.span()=>
             struct #this { #(#fields),* }
             #[automatically_derived]
             impl #at_message::Handler<#message> for #this {
                 #handle
+                #check_replay
             }
         }
     }

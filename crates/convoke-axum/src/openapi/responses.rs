@@ -67,7 +67,7 @@ pub(super) fn of_job(contract: Option<&MessageContract>) -> Value {
     })
 }
 
-fn failure(description: &str) -> Value {
+pub(super) fn failure(description: &str) -> Value {
     let schema = json!({ "$ref": format!("#/components/schemas/{PROBLEM}") });
     json!({ "description": description, "content": { "application/problem+json": { "schema": schema } } })
 }

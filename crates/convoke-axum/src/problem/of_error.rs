@@ -1,7 +1,7 @@
 //! The table of errors: what became of a message, as a status and a body.
 
-use convoke_core::{DeliveryError, Executed, Invalid, Never, Problem, SendError};
-use http::StatusCode;
+use convoke_core::{DeliveryError, Denied, Executed, Invalid, Never, Problem, SendError};
+use http::{HeaderValue, StatusCode, header::WWW_AUTHENTICATE};
 
 use super::ProblemDetails;
 
@@ -35,9 +35,20 @@ impl From<DeliveryError> for ProblemDetails {
     }
 }
 
+impl From<Denied> for ProblemDetails {
+    fn from(denied: Denied) -> Self {
+        let problem = Self::refusal(&denied).executed(Executed::No);
+        match denied.status() {
+            StatusCode::UNAUTHORIZED => problem.header(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer")),
+            _ => problem,
+        }
+    }
+}
+
 fn of<E>(error: &SendError<E>) -> ProblemDetails {
     match error {
         SendError::Invalid(invalid) => of_invalid(invalid),
+        SendError::Denied(denied) => denied.clone().into(),
         SendError::Undecodable(text) => {
             named(StatusCode::BAD_REQUEST, "undecodable", "The message could not be read", text)
         }
@@ -101,6 +112,12 @@ fn of<E>(error: &SendError<E>) -> ProblemDetails {
 }
 
 fn of_invalid(invalid: &Invalid) -> ProblemDetails {
+    // A message names another tenant than its caller's.
+    if let [violation] = &*invalid.violations
+        && violation.field == "convoke-caller"
+    {
+        return Denied::forbidden(&violation.message).into();
+    }
     let problem = named(StatusCode::BAD_REQUEST, "invalid", "The message is not valid", &invalid.to_string());
     invalid.violations.iter().cloned().fold(problem, ProblemDetails::field)
 }

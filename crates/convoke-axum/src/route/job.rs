@@ -24,7 +24,7 @@ use tracing::{error, warn};
 use super::{
     Caller, ObservedRequest,
     reply::ReplyFormat,
-    request::{accepted, is_key_of_a_caller, key_of},
+    request::{accepted, is_key_of_a_caller, is_key_of_an_authenticated, key_of},
 };
 use crate::{ProblemDetails, RequestMediator, redact::redacted};
 
@@ -112,6 +112,7 @@ impl<C: Command> JobRoute<C> {
         let key = match caller {
             Some(caller) => key_of(&caller, &key),
             None if is_key_of_a_caller(&key) => return Err(unknown()),
+            None if is_key_of_an_authenticated(&key) && mediator.caller().is_none() => return Err(unknown()),
             None => key,
         };
         let state = match mediator.job::<C>(key).state().await.map_err(|error| problem(C::NAME, &error))? {

@@ -51,6 +51,11 @@ pub(super) fn key_of(caller: &str, key: &str) -> String {
     own + key
 }
 
+/// Returns `true` if a key has the form under which the keys of a [`Caller`](convoke_core::Caller) are stored.
+pub(super) fn is_key_of_an_authenticated(key: &str) -> bool {
+    key.starts_with('~') && key.matches(':').count() >= 2
+}
+
 /// Returns `true` if a key has the form that [`key_of`] gives it. Anyone who knows a caller's name can compute that form.
 pub(super) fn is_key_of_a_caller(key: &str) -> bool {
     let is_hash =
@@ -67,7 +72,7 @@ pub(super) fn path_segment(key: &str) -> String {
     key.bytes().map(encoded).collect()
 }
 
-fn bad_key(text: &str) -> ProblemDetails {
+pub(super) fn bad_key(text: &str) -> ProblemDetails {
     ProblemDetails::new(StatusCode::BAD_REQUEST, format!("header Idempotency-Key: {text}"))
         .code("idempotency-key")
         .title("The idempotency key cannot be used")

@@ -130,6 +130,7 @@ pub(super) fn build(mut app: App) -> Result<Built, BuildError> {
         groups,
         wraps,
         carried,
+        caller_rules: app.caller_rules,
         tenant_header: app.tenant_header,
         live: app.live,
         awaited,

@@ -67,6 +67,7 @@ pub struct Built {
     pub(super) groups: GroupPlan,
     pub(super) wraps: Vec<Wrap>,
     pub(super) carried: Vec<String>,
+    pub(super) caller_rules: crate::runtime::claim::request_mark::CallerRules,
     pub(super) tenant_header: Option<String>,
     pub(super) live: LiveListeners,
     pub(super) awaited: HashSet<&'static str>,
@@ -136,14 +137,14 @@ impl Built {
     async fn start_here(self, preparation: Preparation) -> Result<Node, Error> {
         self.log_catalogue();
         let Self { identity, config, transport, stores, leading, health_checks, registered, .. } = self;
-        let Self { singletons, scheduled, wraps, carried, awaited, .. } = self;
         transport.open(&identity).await?;
         nowhere_to_park(&registered, &*transport)?;
         let mut shared = shared(identity, config, transport, stores, self.tenant_header.clone());
         let writes = shared.relay.as_ref().is_some_and(OutboxRelay::takes_writes);
         let (id, config) = (&shared.identity.node, &shared.config);
-        let endpoint =
-            |(place, handler)| Arc::new(HandlerEndpoint::new(id, place, handler, &wraps, config, writes));
+        let endpoint = |(place, handler)| {
+            Arc::new(HandlerEndpoint::new(id, place, handler, &self.wraps, config, writes))
+        };
         let endpoints: Vec<_> = registered.into_iter().enumerate().map(endpoint).collect();
         let activity = NodeActivity::of(endpoints.clone());
         let projections = Projections::new(&shared, &endpoints, self.kept, self.tenant_header.clone());
@@ -164,9 +165,10 @@ impl Built {
             activity,
             budget: RetryBudget::new(),
             callers: CallMetrics::default(),
-            carried,
+            carried: self.carried,
+            caller_rules: self.caller_rules,
             live: self.live,
-            awaited,
+            awaited: self.awaited,
             view_gaps: ViewGaps::new(shared.config.edition, self.views_may_forget),
             announced: watch::Sender::new(false),
             drained: AtomicBool::new(false),
@@ -198,9 +200,9 @@ impl Built {
         if let Some(leading) = &inner.leading {
             inner.transport.serve_node(Arc::new(ForwardedAnswer(inner.clone()))).await?;
             leading.start(&inner.shared, forwarded.clone())?;
-            node.singletons = singleton::start(&inner, singletons);
+            node.singletons = singleton::start(&inner, self.singletons);
         }
-        node.schedules = schedule::send_ticks(&inner, scheduled);
+        node.schedules = schedule::send_ticks(&inner, self.scheduled);
         readiness::wait_for_short_replay(&inner).await;
         Ok(node)
     }

@@ -1,6 +1,6 @@
 use crate::{
     handler::state::{Need, Provide, Wiring},
-    message::outcome::Fault,
+    message::{caller::Caller, denied::Denied, outcome::Fault},
     runtime::{context::Context, mediator::Mediator},
 };
 
@@ -20,8 +20,34 @@ pub trait Extract: Sized + Send {
     /// Creates the argument for one message.
     ///
     /// # Errors
-    /// A fault is treated as if the handler had returned it.
+    /// A fault is treated as if the handler had returned it. For a 401 or 403, return `Fault::new` of a [`Denied`].
     fn extract(prepared: &Self::Prepared, cx: &Context) -> impl Future<Output = Result<Self, Fault>> + Send;
+
+    /// Runs instead of the handler before a message with a [`Caller`] gets a stored reply.
+    ///
+    /// By default, it creates the argument and drops it. Override it if that is costly and checks nothing.
+    ///
+    /// # Errors
+    /// The caller gets the error instead of the reply.
+    fn check_replay(
+        prepared: &Self::Prepared,
+        cx: &Context,
+    ) -> impl Future<Output = Result<(), Fault>> + Send {
+        async { Self::extract(prepared, cx).await.map(drop) }
+    }
+}
+
+/// A message without a caller is denied with a 401.
+impl Extract for Caller {
+    type Prepared = ();
+    fn prepare(_: &mut Wiring<'_>, _: Need) -> Option<()> {
+        Some(())
+    }
+    async fn extract((): &(), cx: &Context) -> Result<Self, Fault> {
+        cx.caller().ok_or_else(|| {
+            Fault::poison(Denied::unauthenticated("this needs a caller, and the message has none"))
+        })
+    }
 }
 
 /// A handler argument that holds a clone of a value added with [`App::state`](crate::App::state).

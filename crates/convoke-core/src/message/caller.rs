@@ -1,7 +1,7 @@
 //! Who a message is sent for, and the header in which that travels.
 use std::{fmt::Write as _, sync::Arc};
 
-use crate::message::{Invalid, envelope::Envelope};
+use crate::message::{Invalid, denied::Denied, envelope::Envelope};
 
 /// The header that names a message's caller: `id=ann tenant=acme role=admin role=billing`.
 pub(crate) const CALLER_HEADER: &str = "convoke-caller";
@@ -73,6 +73,18 @@ impl Caller {
         self.roles().any(|own| own == role)
     }
 
+    /// Checks that the caller has this role: `caller.require("billing")?`.
+    ///
+    /// It also holds for a retry: a caller who has lost a role since the first attempt does not get the stored reply.
+    ///
+    /// # Errors
+    /// Returns a denial with the status 403.
+    pub fn require(&self, role: &str) -> Result<(), Denied> {
+        self.has_role(role)
+            .then_some(())
+            .ok_or_else(|| Denied::forbidden(format!("this needs the role `{role}`")))
+    }
+
     /// Returns `true` if both have one ID and tenant, whatever their roles are.
     pub fn is_same(&self, other: &Self) -> bool {
         (self.id(), self.tenant()) == (other.id(), other.tenant())
@@ -128,6 +140,19 @@ impl Envelope {
     pub fn caller(&self) -> Result<Option<Caller>, Invalid> {
         self.headers.get(CALLER_HEADER).map(read).transpose()
     }
+
+    /// Rejects a message whose caller belongs to another tenant than the message.
+    pub(crate) fn check_caller(&self, tenant: Option<&str>) -> Result<(), Invalid> {
+        match self.caller()? {
+            Some(caller) if caller.tenant().is_some_and(|own| Some(own) != tenant) => Err(other_tenant()),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The error of a message that names another tenant than its caller's. HTTP reports this field as a 403.
+pub(crate) fn other_tenant() -> Invalid {
+    Invalid::field(CALLER_HEADER, "the caller does not belong to the tenant that this service needs")
 }
 
 /// Reads the value of the caller's header.

@@ -1,6 +1,6 @@
 use serde::{Deserialize, Serialize};
 
-use crate::message::{Invalid, outcome::Fault};
+use crate::message::{Invalid, denied::Denied, outcome::Fault};
 
 /// The error returned to the caller of a command or query.
 ///
@@ -66,6 +66,9 @@ pub enum SendError<E> {
     /// An attempt lost its claim or conflicted, and the next one could not start for this reason. The handler may have run.
     #[error("an attempt was interrupted, and the next one could not start: {0}")]
     Interrupted(String),
+    /// The caller is unknown, or may not do this. The request changed nothing.
+    #[error("denied: {0}")]
+    Denied(Denied),
 }
 
 /// An error and what caused it as one text. An outer error often repeats the inner one's words: they are told once.
@@ -105,7 +108,8 @@ impl<E> SendError<E> {
             Self::Rejected(_) | Self::Faulted(_) => Executed::Yes,
             Self::InProgress => Executed::Running,
             Self::Disconnected | Self::Interrupted(_) | Self::TimedOut => Executed::Unknown,
-            Self::Invalid(_)
+            Self::Denied(_)
+            | Self::Invalid(_)
             | Self::Undecodable(_)
             | Self::KeyReused
             | Self::NoHandler
@@ -122,6 +126,7 @@ impl<E> From<DeliveryError> for SendError<E> {
         match failed {
             DeliveryError::Invalid(invalid) => Self::Invalid(invalid),
             DeliveryError::Undecodable(text) => Self::Undecodable(text),
+            DeliveryError::Denied(denied) => Self::Denied(denied),
             DeliveryError::KeyReused => Self::KeyReused,
             DeliveryError::InProgress => Self::InProgress,
             DeliveryError::NoHandler => Self::NoHandler,
@@ -183,9 +188,26 @@ pub enum DeliveryError {
     /// An attempt lost its claim or conflicted, and the next one could not start for this reason.
     #[error("an attempt was interrupted, and the next one could not start: {0}")]
     Interrupted(String),
+    /// The caller is unknown, or may not do this.
+    #[error("denied: {0}")]
+    Denied(Denied),
+}
+
+impl From<Denied> for DeliveryError {
+    fn from(denied: Denied) -> Self {
+        Self::Denied(denied)
+    }
 }
 
 impl DeliveryError {
+    /// The end of a handler that returned this fault.
+    pub(crate) fn of_handler(fault: Fault) -> Self {
+        match fault.source().downcast_ref::<Denied>() {
+            Some(denied) => Self::Denied(denied.clone()),
+            None => Self::Faulted(fault),
+        }
+    }
+
     /// Creates a fault from the error that caused it.
     pub fn fault(source: impl Into<crate::BoxError>) -> Self {
         Self::Faulted(Fault::new(source))
@@ -197,7 +219,8 @@ impl DeliveryError {
             Self::Faulted(_) => Executed::Yes,
             Self::InProgress => Executed::Running,
             Self::Disconnected | Self::Interrupted(_) | Self::TimedOut => Executed::Unknown,
-            Self::Invalid(_)
+            Self::Denied(_)
+            | Self::Invalid(_)
             | Self::Undecodable(_)
             | Self::KeyReused
             | Self::NoHandler
@@ -227,6 +250,7 @@ impl DeliveryError {
     pub fn to_wire(&self) -> WireFailure {
         let (code, detail) = match self {
             Self::Invalid(invalid) => return WireFailure::invalid(invalid),
+            Self::Denied(denied) => return denied.to_wire(),
             Self::Undecodable(text) => ("undecodable", text.clone()),
             Self::KeyReused => ("key-reused", String::new()),
             Self::InProgress => ("in-progress", String::new()),
@@ -248,7 +272,7 @@ impl DeliveryError {
     /// run.
     pub fn from_wire(wire: WireFailure) -> Self {
         match wire.code.as_str() {
-            "invalid" => Self::Invalid(wire.violations),
+            "invalid" => Denied::from_wire(&wire).map_or(Self::Invalid(wire.violations), Self::Denied),
             "undecodable" => Self::Undecodable(wire.detail),
             "key-reused" => Self::KeyReused,
             "in-progress" => Self::InProgress,
@@ -294,6 +318,8 @@ mod tests {
         let all = [
             (DeliveryError::Invalid(Invalid::field("a", "b")), Executed::No),
             (DeliveryError::Undecodable("x".into()), Executed::No),
+            (Denied::forbidden("x").into(), Executed::No),
+            (Denied::unauthenticated("x").into(), Executed::No),
             (DeliveryError::KeyReused, Executed::No),
             (DeliveryError::InProgress, Executed::Running),
             (DeliveryError::NoHandler, Executed::No),

@@ -6,6 +6,8 @@
 mod conflicts;
 mod lease;
 mod owned;
+pub(crate) mod request_mark;
+mod retries;
 mod turn;
 
 use std::sync::{
@@ -62,6 +64,10 @@ pub(crate) enum ClaimEnd<T> {
     Done(StoredOutcome),
     /// The key was used with another payload.
     KeyReused,
+    /// The caller lacks a role that the first attempt had.
+    LostRole,
+    /// The key is in use, and the store failed to tell by whom.
+    Unchecked(StoreError),
     /// The waiter stopped waiting before it got the claim.
     Interrupted,
     /// The store failed. Only a caller gets this, because a stream waits for the store.
@@ -79,9 +85,14 @@ impl<'a> ClaimedMessage<'a> {
         F: Future<Output = Result<T, CommitError>>,
     {
         let (node, endpoint) = (&self.server.node, &self.server.endpoint);
-        let mut fingerprint = self.fingerprint;
+        let (mark, plain, envelope) = (&self.mark(), self.fingerprint, &self.incoming.envelope);
+        let (mut fingerprint, mut may_ask) = (mark.on(plain), !mark.is_empty());
+        // An earlier release has stored a fingerprint without the mark.
+        let others = endpoint.other_fingerprints(plain, self.body, self.incoming, &node.config.limits);
         let mut others =
-            endpoint.other_fingerprints(fingerprint, self.body, self.incoming, &node.config.limits);
+            may_ask.then_some(plain).into_iter().chain(others.flat_map(|other| {
+                std::iter::once(mark.on(other)).chain((!mark.is_empty()).then_some(other))
+            }));
         let (mut conflicts, LostLeases { has_run, count }) = (Conflicts::default(), self.lost);
         loop {
             let claim = Claim {
@@ -92,16 +103,32 @@ impl<'a> ClaimedMessage<'a> {
             };
             let grant = match node.claim_turn(self.key, claim, self.waiter).await {
                 Ok(Turn::Granted(grant)) => grant,
-                Ok(Turn::Done(outcome)) => return ClaimEnd::Done(outcome),
+                Ok(Turn::Done(outcome)) => {
+                    if self.is_command() {
+                        node.compare_headers(self.key, envelope, false);
+                    }
+                    return ClaimEnd::Done(outcome);
+                }
                 Ok(Turn::Mismatch) => {
-                    let Some(other) = others.next() else { return ClaimEnd::KeyReused };
-                    fingerprint = other;
+                    fingerprint = match others.next() {
+                        Some(other) => other,
+                        None if std::mem::take(&mut may_ask) => {
+                            match Box::pin(self.with_first_roles(mark)).await {
+                                Ok(stored) => stored,
+                                Err(end) => return end,
+                            }
+                        }
+                        None => return ClaimEnd::KeyReused,
+                    };
                     continue;
                 }
                 Err(NoTurn::Interrupted) => return ClaimEnd::Interrupted,
                 Err(NoTurn::StoreFailed(error)) => return ClaimEnd::StoreFailed(error),
             };
             let claim = OwnedClaim::new(self, grant, fingerprint);
+            if claim.attempt <= 1 && self.is_command() {
+                node.compare_headers(self.key, envelope, true);
+            }
             // Checked under the claim, because whoever took the last lease may have finished the work.
             if count.load(Ordering::Relaxed) == LOST_LEASES_MAX {
                 claim.release().await;

@@ -1,3 +1,4 @@
+mod caller;
 mod carried;
 mod deadline;
 mod logging;
@@ -28,6 +29,7 @@ use crate::{
         transport::Incoming,
     },
     base::sync::Mutex,
+    handler::behavior::Answer,
     message::{Command, Event, MessageKind, envelope::Envelope},
     runtime::{
         dispatch::{EndpointServer, HandlerEndpoint},
@@ -81,6 +83,8 @@ pub(crate) enum OutcomeRecord {
     Checkpoint(Arc<str>),
     /// The batch of a projection, with the transaction that it lends.
     Batch(Arc<dyn Any + Send + Sync>),
+    /// The outcome was recorded earlier, and the run only checks whether the caller may have it.
+    Stored(Box<Answer>),
 }
 
 impl Context {
@@ -295,7 +299,7 @@ impl Context {
             _ if self.staging_step().is_some() && self.may_run_again() => {
                 use_key(RoutingKey::Checkpoint(&self.steps_scope()))
             }
-            OutcomeRecord::Free | OutcomeRecord::Batch(_) => {
+            OutcomeRecord::Free | OutcomeRecord::Batch(_) | OutcomeRecord::Stored(_) => {
                 use_key(RoutingKey::Text(&self.id().to_string()))
             }
             OutcomeRecord::Claim(key) => use_key(RoutingKey::Claim(key)),

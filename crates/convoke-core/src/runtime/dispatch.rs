@@ -6,6 +6,7 @@ mod fingerprints;
 mod idempotent;
 mod key_header;
 mod leader_only;
+mod replay_check;
 mod run;
 mod serve;
 mod typed;

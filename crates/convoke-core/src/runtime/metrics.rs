@@ -188,6 +188,7 @@ pub(crate) fn outcome_of_call<T, E>(outcome: &Result<T, SendError<E>>) -> &'stat
         Ok(_) => "ok",
         Err(SendError::Rejected(_)) => "rejected",
         Err(SendError::Invalid(_)) => "invalid",
+        Err(SendError::Denied(_)) => "denied",
         Err(SendError::Undecodable(_)) => "undecodable",
         Err(SendError::KeyReused) => "key_reused",
         Err(SendError::InProgress) => "in_progress",

@@ -66,6 +66,7 @@ pub(crate) struct NodeInner {
     pub(crate) callers: CallMetrics,
     /// The names of the headers that are propagated, in lower case.
     pub(crate) carried: Vec<String>,
+    pub(crate) caller_rules: super::claim::request_mark::CallerRules,
     pub(crate) live: LiveListeners,
     /// The wire names of the events that workflows wait for.
     pub(crate) awaited: HashSet<&'static str>,
@@ -118,7 +119,8 @@ impl NodeInner {
         if self.tenant_header.is_none() || handler.options.schedule.is_some() {
             return Ok(());
         }
-        self.required_tenant(|name| envelope?.headers.get(name)).map(drop)
+        let tenant = self.required_tenant(|name| envelope?.headers.get(name))?;
+        envelope.map_or(Ok(()), |envelope| envelope.check_caller(tenant))
     }
 
     /// Returns `true` if this is the wire name of one of this node's schedules.

@@ -106,6 +106,12 @@ impl Migration {
         let needs_commit =
             NEEDS_COMMIT.contains(&&*code_of(&error)) || error.to_string().contains("within a transaction");
         let error = Error::of(&format!("failed to apply the migration `{}`", self.name), error);
+        if error.to_string().contains("would be affected by row-level security") {
+            return Error::refused(format!(
+                "{error}; a migration has no tenant, so put the statement between `ALTER TABLE .. NO FORCE ROW LEVEL SECURITY` \
+                 and `ALTER TABLE .. FORCE ROW LEVEL SECURITY`"
+            ));
+        }
         if self.has_transaction && needs_commit {
             return Error::refused(format!(
                 "{error}; split the migration, or use `Migration::without_transaction`"

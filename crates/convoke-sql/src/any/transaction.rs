@@ -124,6 +124,10 @@ impl Extract for AnyTx {
     async fn extract(database: &Database, cx: &Context) -> Result<Self, Fault> {
         as_argument(database.begin(cx).await, cx).await
     }
+
+    async fn check_replay(_: &Database, _: &Context) -> Result<(), Fault> {
+        Ok(())
+    }
 }
 
 impl StepTransaction for AnyTx {

@@ -37,6 +37,10 @@ impl<D: SqlDatabase> Extract for Tx<D> {
     async fn extract(stores: &Stores<D>, cx: &Context) -> Result<Self, Fault> {
         as_argument(stores.begin(cx).await, cx).await
     }
+
+    async fn check_replay(_: &Stores<D>, _: &Context) -> Result<(), Fault> {
+        Ok(())
+    }
 }
 
 /// Returns a handler's transaction argument, unless it could not begin or its job was cancelled while it waited.

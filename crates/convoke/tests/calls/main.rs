@@ -1,5 +1,6 @@
 //! Commands and queries, and the nodes that serve them.
 
+mod callers;
 mod describe;
 mod errors;
 mod generated_handlers;

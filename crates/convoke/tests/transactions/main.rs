@@ -23,6 +23,7 @@ mod outbox;
 mod pairing;
 mod projection;
 mod restores;
+mod row_security;
 mod shop;
 mod skipped_time;
 mod sql;

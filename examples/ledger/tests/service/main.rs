@@ -4,4 +4,5 @@ mod handlers;
 mod nodes;
 mod program;
 mod rolling;
+mod tokens;
 mod two_nodes;

@@ -130,8 +130,13 @@ impl<'a> ClaimedRun<'a> {
                 work.arrived.note_progress(work.title(), true);
                 WorkDone::Handled
             }
-            ClaimEnd::KeyReused => {
+            ClaimEnd::KeyReused | ClaimEnd::LostRole => {
                 dead_letters.store_unhandled(&work.arrived, work.title(), KEY_REUSED.to_owned()).await
+            }
+            ClaimEnd::Unchecked(error) => {
+                let text =
+                    format!("the idempotency key is in use, and the store failed to tell by whom: {error}");
+                dead_letters.store_unhandled(&work.arrived, work.title(), text).await
             }
             ClaimEnd::Unrecorded { fault, attempts } => {
                 dead_letters.conclude(RunsEnded::GaveUp { fault, attempts }, work).await

@@ -34,6 +34,7 @@ impl AttemptEnd {
                 _ if is_store_outage(&fault) => Self::StoreUnavailable(fault),
                 _ => Self::Failed(fault),
             },
+            Err(denied @ DeliveryError::Denied(_)) => Self::Failed(Fault::poison(denied.to_string())),
             Err(DeliveryError::TimedOut) => Self::Failed(timed_out(cx)),
             Err(other) => Self::Failed(Fault::new(other.to_string())),
         }

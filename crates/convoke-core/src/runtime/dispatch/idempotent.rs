@@ -16,6 +16,8 @@ use crate::{
     },
     handler::{OnStoreError, behavior::Answer},
     message::{
+        caller::CALLER_HEADER,
+        denied::Denied,
         envelope::Envelope,
         error::DeliveryError,
         payload::{MessageBody, Payload},
@@ -29,6 +31,9 @@ use crate::{
         outbox::CommitError,
     },
 };
+
+const LOST_ROLE: &str =
+    "the caller has lost a role since the first request with this idempotency key, which may have run";
 
 /// An idempotent command whose caller waits for the reply.
 struct SentCommand<'a> {
@@ -70,12 +75,18 @@ impl SentCommand<'_> {
         match message.run(|claim| self.attempt(claim)).await {
             ClaimEnd::Ran(served) => served,
             ClaimEnd::Done(outcome) => {
+                if incoming.envelope.headers.get(CALLER_HEADER).is_some() {
+                    Box::pin(endpoint.check_replay(self.body.clone(), self.context(), outcome.clone()))
+                        .await?;
+                }
                 if let Some(metrics) = &endpoint.metrics {
                     metrics.repeated(Repeat::Reply);
                 }
                 Ok(endpoint.replay(outcome))
             }
             ClaimEnd::KeyReused => Err(DeliveryError::KeyReused),
+            ClaimEnd::LostRole => Err(Denied::forbidden(LOST_ROLE).into()),
+            ClaimEnd::Unchecked(error) => Err(DeliveryError::Unavailable(error.to_string())),
             ClaimEnd::Interrupted => Err(DeliveryError::InProgress),
             ClaimEnd::StoreFailed(error) => Box::pin(self.serve_without_store(&error)).await,
             ClaimEnd::Unrecorded { fault, .. } => {

@@ -33,7 +33,10 @@ use crate::{
 
 /// Runs until the handler ends or its deadline passes. A panic becomes a fault. The timer is made only when the future is not
 /// ready at once: it makes up most of the cost and of the size of a short call.
-async fn bounded<F: Future>(cx: &Context, mut run: Pin<&mut F>) -> Result<F::Output, DeliveryError> {
+pub(super) async fn bounded<F: Future>(
+    cx: &Context,
+    mut run: Pin<&mut F>,
+) -> Result<F::Output, DeliveryError> {
     let mut late: Option<Pin<Box<Sleep>>> = None;
     poll_fn(|task| {
         match catch_unwind(AssertUnwindSafe(|| run.as_mut().poll(task))) {

@@ -109,6 +109,10 @@ impl<M: Message, S: 'static, H: Handler<M, S>> RunHandler for TypedEndpoint<M, S
         Box::pin(async move {
             let Delivery { body, cx } = delivery;
             cx.begin();
+            if let Some(answer) = cx.stored_answer() {
+                Box::pin(handler.check_replay(&cx)).await.map_err(DeliveryError::of_handler)?;
+                return Ok(answer.clone());
+            }
             let message = take::<M>(body)
                 .ok_or_else(|| DeliveryError::fault("a behaviour changed the message's type"))?;
             match handler.handle(message, &cx).await {
@@ -117,7 +121,7 @@ impl<M: Message, S: 'static, H: Handler<M, S>> RunHandler for TypedEndpoint<M, S
                     let refusal = Some(error.to_string().into());
                     Ok(Answer { body: Arc::new(error), refusal })
                 }
-                Err(Failure::Faulted(fault)) => Err(DeliveryError::Faulted(cx.explain(fault))),
+                Err(Failure::Faulted(fault)) => Err(DeliveryError::of_handler(cx.explain(fault))),
             }
         })
     }
@@ -170,7 +174,7 @@ pub(crate) fn direct<M: Message, S: 'static, H: Handler<M, S>>(
             Ok(Ok(reply)) => Ok(reply),
             Ok(Err(Failure::Rejected(error))) => Err(SendError::Rejected(error)),
             Ok(Err(Failure::Faulted(fault))) => {
-                return Err(cx.logged(DeliveryError::Faulted(cx.explain(fault))).into());
+                return Err(cx.logged(DeliveryError::of_handler(cx.explain(fault))).into());
             }
             Err(failed) => return Err(cx.logged(failed).into()),
         };

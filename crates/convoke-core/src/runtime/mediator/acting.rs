@@ -122,9 +122,9 @@ impl Mediator {
             (None, Some(_)) => {
                 "the caller has a tenant, but the app keeps no tenants apart; add `.tenant(\"tenant\")` to the app"
             }
-            (Some(_), None) => "the caller has no tenant, and this service needs one",
+            (Some(_), None) => return Err(caller::other_tenant()),
             (Some(header), Some(tenant)) if self.own_header(header).is_some_and(|set| set != tenant) => {
-                "the caller belongs to another tenant"
+                return Err(caller::other_tenant());
             }
             (_, tenant) => return self.node.required_tenant(|_| tenant),
         };

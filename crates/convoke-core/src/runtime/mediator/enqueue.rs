@@ -97,6 +97,12 @@ impl<'a, C: Command> Enqueue<'a, C> {
         if key_use == KeyUse::OtherPayload {
             return Err(SendError::KeyReused);
         }
+        if command.envelope.idempotency_key.is_none()
+            && let Some(caller) = mediator.own_caller()
+        {
+            // Its ID then finds the job for this caller alone.
+            command.envelope.idempotency_key = Some(caller.own_key(id.to_string()).into());
+        }
         let span = MessageSpan::publish(&*mediator.node.transport, command.name, &mut command.envelope);
         let stored = mediator.node.store_job(command, due, deadline).await;
         if let (Some(span), Err(error)) = (span, &stored) {

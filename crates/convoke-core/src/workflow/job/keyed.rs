@@ -83,7 +83,9 @@ impl NodeInner {
         let handler = self.endpoints.get(job.name);
         let own = handler.and_then(|handler| handler.all_fingerprints(job, &self.config.limits).ok());
         let Some(own) = own else { return Ok(false) };
-        Ok(self.stores.idempotency.fingerprint(key).await?.is_some_and(|stored| !own.contains(&stored)))
+        let Some(stored) = self.stores.idempotency.fingerprint(key).await? else { return Ok(false) };
+        let mark = self.request_mark(&job.envelope);
+        Ok(!own.into_iter().any(|own| own == stored || mark.first_roles(own, stored).is_some()))
     }
 
     /// Removes a delayed job with all its delayed copies. Returns `false` if the viewer has none, or if another copy is due or has

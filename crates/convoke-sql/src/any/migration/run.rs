@@ -1,10 +1,10 @@
 //! Runs one migration on connections of its own, which are then closed, so that no session state outlives it.
 use sqlx::{AssertSqlSafe, Connection as _, Executor, Pool, SqlSafeStr as _};
-use tracing::info;
+use tracing::{info, warn};
 
 use super::{Migration, list::MigrationList, script::Script};
 use crate::{
-    database::{SqlDatabase, StoredRow},
+    database::{SqlDatabase, StoredRow, row_security},
     stores::migrate::lock_wait::take_lock,
 };
 
@@ -56,7 +56,11 @@ where
         // The record is written before the migration can change the role or `search_path`, and is committed after it.
         list.add::<D>(connection, [service, name, &checksum]).await?;
         if stray.is_none() && script.has_transaction {
+            if !D::ONE_WRITER {
+                execute::<D>(connection, &row_security::fail_on_hidden_rows(self.migration.sql)).await?;
+            }
             self.run_script(connection).await?;
+            self.report_unprotected(connection).await?;
         } else if stray.is_none() && D::SHARED {
             let mut second = self.pool.acquire().await?.detach();
             let ran = self.run_script(&mut second).await;
@@ -71,6 +75,20 @@ where
             "applied a migration"
         );
         Ok(checksum)
+    }
+
+    /// The checks at startup came before this migration's policies.
+    async fn report_unprotected(&self, connection: &mut D::Connection) -> Result<(), sqlx::Error> {
+        if D::ONE_WRITER || !self.migration.sql.to_ascii_lowercase().contains("policy") {
+            return Ok(());
+        }
+        let tables = execute::<D>(connection, &row_security::unprotected_tables()).await?.pop();
+        if let Some(finding) =
+            tables.and_then(|mut row| row_security::judge_unprotected(D::LABEL, &row.text(0)))
+        {
+            warn!("{finding}");
+        }
+        Ok(())
     }
 
     fn begin(&self) -> String {

@@ -20,6 +20,7 @@ use crate::{
         SqlDatabase,
         check::{Examined, Server, examine_tables},
         interrupt::Interrupt,
+        row_security::{judge_unprotected, unprotected_tables},
     },
 };
 
@@ -93,6 +94,9 @@ pub(super) async fn examine(pool: &PgPool, config: &Config) -> Result<Examined, 
     findings.extend(server.has_snapshots.then(|| judge_isolation(&isolation)));
     let snapshot = raw_sql(OLDEST_SNAPSHOT).fetch_one(&mut connection).await.ok(); // the user may not see the views
     findings.extend(judge_cleanup(&settings, snapshot)?);
+    let unprotected =
+        raw_sql(sqlx::AssertSqlSafe(unprotected_tables())).fetch_one(&mut connection).await.ok(); // as above
+    findings.extend(unprotected.and_then(|row| judge_unprotected(ABOUT, row.try_get(0).ok()?)));
     // No setting of a session reaches a statement outside a transaction there.
     let checks_all: bool = settings.try_get("checks_all_clients")?;
     if pooling == Pooling::Transactions && checks_clients && !checks_all {

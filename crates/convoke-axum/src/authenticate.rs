@@ -1,0 +1,122 @@
+//! The layer that says who is calling.
+use std::{
+    convert::Infallible,
+    fmt, mem,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use axum::{
+    extract::Request,
+    response::{IntoResponse, Response},
+};
+use convoke_core::{BoxFuture, Caller, Executed};
+use http::{HeaderValue, StatusCode, header::VARY, request::Parts};
+use tower::{Layer, Service};
+
+use crate::ProblemDetails;
+
+/// The longest time that a verification may take.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A layer that gives each request a [`Caller`]. Create it with [`authenticate`].
+#[derive(Clone)]
+pub struct Authenticate(Arc<Verify>);
+
+type Verify = dyn Fn(Parts) -> BoxFuture<'static, Result<Caller, ProblemDetails>> + Send + Sync;
+
+/// Creates a layer that asks your function who sent each request. Convoke verifies no token itself.
+///
+/// Behind it, each [`Mediator`](convoke_core::Mediator) acts for that caller, also your own routes' `State<Mediator>`: messages
+/// have the caller and its tenant, and idempotency keys and jobs are the caller's own. A clone keeps the caller in a spawned
+/// task. Routes can also take `Extension<Caller>`.
+///
+/// An error becomes the response, and so does a 503 if the function takes more than 10 seconds.
+///
+/// ```
+/// # use convoke::{Command, Mediator};
+/// # #[derive(Clone, serde::Serialize, serde::Deserialize, Command)]
+/// # #[command(name = "orders.place.v1")]
+/// # struct PlaceOrder;
+/// # async fn user_of_session(_: &[u8]) -> Option<String> { None }
+/// use axum::{Router, http::request::Parts, routing::post};
+/// use convoke::{Caller, Denied};
+/// use convoke_axum::{authenticate, command};
+///
+/// async fn verify(request: Parts) -> Result<Caller, Denied> {
+///     let session = request.headers.get("authorization").map_or(&[][..], |value| value.as_bytes());
+///     user_of_session(session).await.map(Caller::new).ok_or_else(|| Denied::unauthenticated("sign in first"))
+/// }
+///
+/// let router: Router<Mediator> =
+///     Router::new().route("/orders", post(command::<PlaceOrder>())).route_layer(authenticate(verify));
+/// ```
+#[doc(alias = "jwt", alias = "login", alias = "authentication")]
+pub fn authenticate<F, E>(verify: impl Fn(Parts) -> F + Send + Sync + 'static) -> Authenticate
+where
+    F: Future<Output = Result<Caller, E>> + Send + 'static,
+    E: Into<ProblemDetails>,
+{
+    Authenticate(Arc::new(move |request| {
+        let verified = tokio::time::timeout(VERIFY_TIMEOUT, verify(request));
+        Box::pin(async move { verified.await.map_err(|_| too_slow())?.map_err(Into::into) })
+    }))
+}
+
+fn too_slow() -> ProblemDetails {
+    let problem = ProblemDetails::new(StatusCode::SERVICE_UNAVAILABLE, "the caller was not verified in time");
+    problem.code("unavailable").executed(Executed::No).retry_after(1)
+}
+
+impl<S> Layer<S> for Authenticate {
+    type Service = Authenticated<S>;
+
+    fn layer(&self, inner: S) -> Self::Service {
+        Authenticated { inner, layer: self.clone() }
+    }
+}
+
+impl fmt::Debug for Authenticate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Authenticate")
+    }
+}
+
+/// A service wrapped in [`Authenticate`]. `Router::route_layer` creates it.
+#[derive(Debug, Clone)]
+pub struct Authenticated<S> {
+    inner: S,
+    layer: Authenticate,
+}
+
+impl<S> Service<Request> for Authenticated<S>
+where
+    S: Service<Request, Response = Response, Error = Infallible, Future: Send> + Clone + Send + 'static,
+{
+    type Response = Response;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Response, Infallible>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: Request) -> Self::Future {
+        let (unready, Authenticate(verify)) = (self.inner.clone(), self.layer.clone());
+        let mut inner = mem::replace(&mut self.inner, unready);
+        let (mut parts, body) = request.into_parts();
+        Box::pin(async move {
+            let caller = match verify(parts.clone()).await {
+                Ok(caller) => caller,
+                Err(problem) => return Ok(problem.into_response()),
+            };
+            parts.extensions.insert(caller.clone());
+            let mut response =
+                caller.serve(async move { inner.call(Request::from_parts(parts, body)).await }).await?;
+            // The same URL has another answer for each caller.
+            response.headers_mut().append(VARY, HeaderValue::from_static("authorization, cookie"));
+            Ok(response)
+        })
+    }
+}
