@@ -257,6 +257,10 @@ def send_errors() -> dict[str, tuple[str, str, int]]:
     codes = dict(re.findall(r'Self::(\w+)[^\n]*=> \("([\w-]+)"', item("fn to_wire", core))) | {"Invalid": "invalid"}
     statuses = {code: status for status, code in re.findall(r'StatusCode::(\w+),\s*"([\w-]+)"', http)}
     statuses["your own"] = find(r"StatusCode::(\w+)", item("trait Problem", source("crates/convoke-core/src/message/problem.rs")))
+    # A denial has its own codes and statuses. The table shows those for a known caller.
+    denied = source("crates/convoke-core/src/message/denied.rs")
+    codes["Denied"] = find(r'"(forbidden)"', denied)
+    statuses[codes["Denied"]] = find(r"StatusCode::(FORBIDDEN)", denied)
     found = {}
     for variant in variants("SendError", core):
         code = codes.get(variant, "your own")
@@ -270,7 +274,7 @@ def errors() -> Iterator[str]:
     page = "errors.md"
     sent = {spans(row["Variant"])[0]: (row["Code"].strip("`"), row["Executed"].strip("`"), int(row["HTTP"])) for row in rows(page, "Variant")}
     yield from same_values("SendError", sent, send_errors())
-    server = source(*(f"crates/convoke-axum/src/{part}.rs" for part in ("fallback", "guard/*", "route/*", "serve/*")))
+    server = source(*(f"crates/convoke-axum/src/{part}.rs" for part in ("dashboard/viewer", "fallback", "guard/*", "route/*", "serve/*")))
     statuses = {HTTPStatus[name].value for name in re.findall(r"StatusCode::([A-Z_]+)\b", server.replace("PAYLOAD", "REQUEST_ENTITY"))}
     failures = [str(status) for status in statuses if status >= 400] + ["431"]  # hyper sends the 431
     yield from same_names("status", (row["Status"] for row in rows(page, "Status")), failures)
@@ -310,7 +314,8 @@ def cli() -> Iterator[str]:
         code |= commands(enum, text)
     # A flag that is added with clap's builder must be documented, but its command cannot be read from the source.
     built = {f"--{evaluate(name, text)}" for name in re.findall(r"Arg::new\(.*?\)\s*\.long\((.*?)\)", text)}
-    page = {row["Command"].strip("`"): sorted(set(spans(row["Flags"])) - built) for row in rows("cli.md", "Command")}
+    documented = {row["Command"].strip("`"): set(spans(row["Flags"])) for row in rows("cli.md", "Command")}
+    page = {name: sorted(its_flags - built.difference(code.get(name, []))) for name, its_flags in documented.items()}
     yield from same_values("command", page, code)
     yield from same_names("flag", built.intersection(listed("cli.md", "Flags")), built)
     yield from same_names("global flag", listed("cli.md", "Flag"), flags(item("struct Global", text), text))
