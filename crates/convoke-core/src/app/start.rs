@@ -141,10 +141,9 @@ impl Built {
         nowhere_to_park(&registered, &*transport)?;
         let mut shared = shared(identity, config, transport, stores, self.tenant_header.clone());
         let writes = shared.relay.as_ref().is_some_and(OutboxRelay::takes_writes);
-        let (id, config) = (&shared.identity.node, &shared.config);
-        let endpoint = |(place, handler)| {
-            Arc::new(HandlerEndpoint::new(id, place, handler, &self.wraps, config, writes))
-        };
+        let (id, config, wraps) = (&shared.identity.node, &shared.config, &self.wraps);
+        let endpoint =
+            |(place, handler)| Arc::new(HandlerEndpoint::new(id, place, handler, wraps, config, writes));
         let endpoints: Vec<_> = registered.into_iter().enumerate().map(endpoint).collect();
         let activity = NodeActivity::of(endpoints.clone());
         let projections = Projections::new(&shared, &endpoints, self.kept, self.tenant_header.clone());
