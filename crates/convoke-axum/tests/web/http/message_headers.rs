@@ -1,5 +1,7 @@
 //! Message headers from requests, and tenants over HTTP.
 
+mod callers;
+
 use axum::{
     Extension, Router,
     body::Body,

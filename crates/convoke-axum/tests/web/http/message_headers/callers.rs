@@ -22,7 +22,7 @@ use convoke_testing::eventually;
 use http::request::Parts;
 use serde::{Deserialize, Serialize};
 
-use super::client::{Answer, json, send};
+use crate::http::client::{Answer, json, send};
 
 #[derive(Clone, Serialize, Deserialize, Command)]
 #[command(name = "callers.refund.v1", reply = String, idempotent)]
@@ -87,7 +87,8 @@ fn api() -> ApiRouter {
 
 async fn start(app: App) -> (Node, Router, Desk) {
     let desk = Desk::default();
-    let node = app.function(refund).state(desk.clone()).behavior(desk.clone()).start().await.expect("it starts");
+    let node =
+        app.function(refund).state(desk.clone()).behavior(desk.clone()).start().await.expect("it starts");
     let router = Router::from(api())
         .route("/by-hand", post(by_hand).route_layer(authenticate(verify)))
         .route("/open", post(command::<Refund>()).route_layer(message_header("tenant", "x-tenant")))
@@ -100,7 +101,8 @@ fn with_tenants() -> App {
 }
 
 async fn post_with(router: &Router, path: &str, headers: &[(&str, &str)]) -> Answer {
-    let request = headers.iter().fold(Request::post(path), |request, (name, value)| request.header(*name, *value));
+    let request =
+        headers.iter().fold(Request::post(path), |request, (name, value)| request.header(*name, *value));
     send(router, json(request, "{}")).await
 }
 
@@ -111,7 +113,9 @@ async fn refund_as(router: &Router, token: &str) -> Answer {
 #[tokio::test]
 async fn each_caller_has_own_keys_also_with_the_mediator_of_the_state() {
     let (_node, router, _) = start(with_tenants()).await;
-    for (token, reply) in [("ann acme", "ann 1"), ("bob acme", "bob 2"), ("ann globex", "ann 3"), ("ann acme", "ann 1")] {
+    for (token, reply) in
+        [("ann acme", "ann 1"), ("bob acme", "bob 2"), ("ann globex", "ann 3"), ("ann acme", "ann 1")]
+    {
         let token = format!("{token} billing");
         assert_eq!(refund_as(&router, &token).await.json(), reply);
         assert_eq!(post_with(&router, "/by-hand", &[("authorization", &token)]).await.body, reply.as_bytes());
@@ -123,7 +127,12 @@ async fn a_job_is_served_only_to_its_caller() {
     let (_node, router, _) = start(with_tenants()).await;
     let accepted = post_with(&router, "/jobs", &[("authorization", "ann acme billing")]).await;
     let path = accepted.header("location").expect("a location");
-    let state = |token| send(&router, Request::get(path).header("authorization", token).body(Body::empty()).expect("a request"));
+    let state = |token| {
+        send(
+            &router,
+            Request::get(path).header("authorization", token).body(Body::empty()).expect("a request"),
+        )
+    };
     eventually("the job is done", || async { state("ann acme").await.json()["reply"] == "ann 1" }).await;
     state("bob acme billing").await.problem(404);
 }
@@ -158,11 +167,17 @@ async fn a_client_cannot_choose_its_caller_or_tenant() {
     let no_token = post_with(&router, "/refunds", &[]).await;
     assert_eq!((no_token.status.as_u16(), no_token.header("www-authenticate")), (401, Some("Bearer")));
     for token in ["ann acme billing", "ann - billing"] {
-        post_with(&router, "/refunds", &[("authorization", token), ("x-tenant", "globex")]).await.problem(403);
+        post_with(&router, "/refunds", &[("authorization", token), ("x-tenant", "globex")])
+            .await
+            .problem(403);
     }
     let ann = "id=ann tenant=acme role=billing";
-    post_with(&router, "/open", &[("x-tenant", "acme"), ("convoke-caller", ann), ("x-convoke-caller", ann)]).await.problem(401);
-    post_with(&router, "/open", &[("x-tenant", "acme"), ("idempotency-key", "~acme:ann:k")]).await.problem(400);
+    post_with(&router, "/open", &[("x-tenant", "acme"), ("convoke-caller", ann), ("x-convoke-caller", ann)])
+        .await
+        .problem(401);
+    post_with(&router, "/open", &[("x-tenant", "acme"), ("idempotency-key", "~acme:ann:k")])
+        .await
+        .problem(400);
     assert_eq!(desk.runs.load(Ordering::SeqCst), 0);
 }
 
