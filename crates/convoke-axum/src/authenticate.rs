@@ -8,17 +8,21 @@ use std::{
 };
 
 use axum::{
+    body::Body,
     extract::Request,
     response::{IntoResponse, Response},
 };
 use convoke_core::{BoxFuture, Caller, Executed};
+use futures_util::StreamExt;
 use http::{HeaderValue, StatusCode, header::VARY, request::Parts};
 use tower::{Layer, Service};
 
-use crate::ProblemDetails;
+use crate::{ProblemDetails, event_stream::is_event_stream};
 
 /// The longest time that a verification may take.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time between two verifications of the caller of an open event stream.
+const VERIFY_STREAMS_EVERY: Duration = Duration::from_secs(60);
 
 /// A layer that gives each request a [`Caller`]. Create it with [`authenticate`].
 #[derive(Clone)]
@@ -31,6 +35,9 @@ type Verify = dyn Fn(Parts) -> BoxFuture<'static, Result<Caller, ProblemDetails>
 /// Behind it, each [`Mediator`](convoke_core::Mediator) acts for that caller, also your own routes' `State<Mediator>`: messages
 /// have the caller and its tenant, and idempotency keys and jobs are the caller's own. A clone keeps the caller in a spawned
 /// task. Routes can also take `Extension<Caller>`.
+///
+/// While a response with server-sent events is open, the function is called again every minute with the same request. The
+/// stream ends unless it returns the same caller with the same roles.
 ///
 /// An error becomes the response, and so does a 503 if the function takes more than 10 seconds.
 ///
@@ -62,6 +69,16 @@ where
         let verified = tokio::time::timeout(VERIFY_TIMEOUT, verify(request));
         Box::pin(async move { verified.await.map_err(|_| too_slow())?.map_err(Into::into) })
     }))
+}
+
+/// Completes when the request no longer proves this caller, as after its token has expired.
+async fn until_refused(verify: Arc<Verify>, request: Parts, caller: Caller) {
+    loop {
+        tokio::time::sleep(VERIFY_STREAMS_EVERY).await;
+        if !verify(request.clone()).await.is_ok_and(|now| now == caller) {
+            return;
+        }
+    }
 }
 
 fn too_slow() -> ProblemDetails {
@@ -111,11 +128,16 @@ where
                 Ok(caller) => caller,
                 Err(problem) => return Ok(problem.into_response()),
             };
+            let refused = until_refused(verify, parts.clone(), caller.clone());
             parts.extensions.insert(caller.clone());
             let mut response =
                 caller.serve(async move { inner.call(Request::from_parts(parts, body)).await }).await?;
             // The same URL has another answer for each caller.
             response.headers_mut().append(VARY, HeaderValue::from_static("authorization, cookie"));
+            if is_event_stream(response.headers()) {
+                response =
+                    response.map(|body| Body::from_stream(body.into_data_stream().take_until(refused)));
+            }
             Ok(response)
         })
     }

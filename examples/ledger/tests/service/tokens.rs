@@ -30,4 +30,12 @@ async fn only_a_teller_deposits_or_gets_the_stored_reply() {
         assert_eq!(answer(deposit(user, "guest", SECRET)).await.unwrap().0, 403);
     }
     assert_eq!(answer(deposit("ann", "teller", SECRET).header("X-Tenant", "globex")).await.unwrap().0, 403);
+
+    // The live page's cookie opens a stream, and sends no command.
+    let signed = deposit("ann", "teller", SECRET).build().unwrap();
+    let cookie = signed.headers()["authorization"].to_str().unwrap().replace("Bearer ", "ledger_token=");
+    for (method, path, status) in [(Method::GET, "live", 200), (Method::POST, "deposits", 401)] {
+        let request = api.request(method, &format!("/accounts/ann/{path}?tenant=")).header("cookie", &cookie);
+        assert_eq!(request.header("accept", "text/event-stream").send().await.unwrap().status(), status);
+    }
 }

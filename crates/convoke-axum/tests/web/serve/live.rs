@@ -1,13 +1,22 @@
 //! Live streams of a node, behind the real server.
-use std::net::SocketAddr;
-
-use axum::{Router, response::Response, routing::get};
-use convoke::{App, Event};
-use convoke_axum::{
-    ProblemDetails, RequestMediator, ServeConfig, dashboard, event_stream, message_header, serve_node,
+use std::{
+    net::SocketAddr,
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
 };
+
+use axum::{Router, body::Body, response::Response, routing::get};
+use convoke::{App, Caller, Denied, Event};
+use convoke_axum::{
+    ProblemDetails, RequestMediator, ServeConfig, authenticate, dashboard, event_stream, message_header,
+    serve_node,
+};
+use futures_util::stream;
+use http::Request;
+use http_body_util::BodyExt;
 use serde::{Deserialize, Serialize};
-use tokio::net::TcpListener;
+use tokio::{net::TcpListener, time::timeout};
+use tower::ServiceExt;
 
 use crate::serve::client::Client;
 
@@ -44,4 +53,22 @@ async fn one_tenants_live_streams_leave_places_for_another_tenant_and_for_other_
     }
     // On loopback, the dashboard needs no token in any edition.
     assert_eq!(Client::get(served.address(), "/dashboard/workflows").await.status, 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_ends_within_a_minute_after_its_token_is_revoked() {
+    static IS_VALID: AtomicBool = AtomicBool::new(true);
+    let verify = |_| async {
+        IS_VALID
+            .load(Ordering::SeqCst)
+            .then(|| Caller::new("ann"))
+            .ok_or_else(|| Denied::unauthenticated("revoked"))
+    };
+    let endless = get(async || event_stream(stream::pending::<()>()));
+    let router = Router::new().route("/", endless).route_layer(authenticate(verify));
+    let response = router.oneshot(Request::new(Body::empty())).await.expect("a router responds");
+    let mut whole = std::pin::pin!(response.into_body().collect());
+    assert!(timeout(Duration::from_secs(601), &mut whole).await.is_err(), "a valid token keeps its stream");
+    IS_VALID.store(false, Ordering::SeqCst);
+    timeout(Duration::from_secs(60), whole).await.expect("it ends in time").expect("it ends cleanly");
 }
