@@ -70,21 +70,22 @@
 //! | Deduplicate commands | [`Call::idempotency_key`](request::Call::idempotency_key), [`Context::id`] | `guides/idempotency.md` |
 //! | Use consumer groups and in-memory views | The `group` and `view` options of [`handler`](macro@handler) | `guides/events.md` |
 //! | Build a read model in SQL | The `projection` and `reads` options of [`handler`](macro@handler), [`App::keeps`] | `guides/read-models.md` |
-//! | Read your own writes on any node | The `fresh` option of [`handler`](macro@handler) | `guides/reading-your-writes.md` |
+//! | Read your own writes on any node | The `fresh` option of [`handler`](macro@handler) | `guides/read-models.md` |
 //! | Run background jobs | [`Mediator::enqueue`] | `guides/jobs.md` |
 //! | Limit a rate, or run one at a time per key | The `rate` and `exclusive` options of [`handler`](macro@handler), [`Failure::later`] | `guides/backlogs-and-limits.md` |
-//! | Run handlers on a schedule | [`Tick`] | `guides/schedules.md` |
+//! | Run handlers on a schedule | [`Tick`] | `guides/jobs.md` |
 //! | Write long-running workflows | [`Context::call`], [`Context::once`], [`Context::wait`] | `guides/workflows.md` |
 //! | Use a transactional outbox | [`Context::publish`], `sql::Tx`, `redis::Commit` | `guides/outbox.md` |
 //! | Run on Postgres or SQLite, with migrations | `Program::database`, `sql::AnyTx`, `sql::Migration` | `guides/outbox.md` |
 //! | Serve HTTP and OpenAPI | The `http` module, [`Problem`] | `guides/http.md` |
-//! | Separate tenants | [`App::tenant`], [`Context::tenant`] | `guides/tenants.md` |
-//! | Write middleware | [`behavior::Behavior`], [`App::layer`] | `guides/middleware.md` |
+//! | Authenticate callers and separate tenants | [`Caller`], [`Denied`], [`App::tenant`] | `guides/tenants.md` |
+//! | Write middleware | [`behavior::Behavior`], [`App::layer`] | `guides/handlers.md` |
+//! | See or erase what is stored about a key | [`Mediator::history`], [`Mediator::erase`] | `operations/history.md` |
 //! | Elect a leader, with fencing tokens | [`App::cluster`], [`Singleton`], [`Fence`] | `guides/leader-election.md` |
 //! | Replicate data and take locks | The `cluster` module | `guides/key-value-and-locks.md` |
 //! | Shut down gracefully | [`Node::run_until`], [`signal`] | `operations/deployment.md` |
 //! | Test a service | The `convoke-testing` crate | `guides/testing.md` |
-//! | Add a transport or store | [`backend`] | `guides/custom-backends.md` |
+//! | Add a transport or store | [`backend`] | `../maintainers/custom-backends.md` |
 //!
 //! # Cargo features
 //!
@@ -180,7 +181,7 @@ pub async fn signal() {
 /// The manual's Rust blocks, as doc tests.
 ///
 /// Doc tests share one program, and so share their handlers and wire names. A block that starts an app therefore needs
-/// `standalone_crate`, which costs a link. Mark the others `no_run`. The `hello` package tests the quick start and the tutorial.
+/// `standalone_crate`, which costs a link. Mark the others `no_run`. The `hello` package tests the README, and `shop` the tutorial.
 #[cfg(all(doctest, feature = "run"))]
 mod manual {
     #[doc = include_str!("../../../macros/convoke-macros/docs/command.md")]
@@ -196,11 +197,9 @@ mod manual {
     #[cfg(feature = "sqlite")]
     #[doc = include_str!("../../../README.md")]
     struct Readme;
-    #[doc = include_str!("../../../docs/background/comparison.md")]
-    struct Comparison;
     #[doc = include_str!("../../../docs/guides/backlogs-and-limits.md")]
     struct BacklogsAndLimits;
-    #[doc = include_str!("../../../docs/guides/custom-backends.md")]
+    #[doc = include_str!("../../../maintainers/custom-backends.md")]
     struct CustomBackends;
     #[doc = include_str!("../../../docs/guides/errors.md")]
     struct Errors;
@@ -222,8 +221,6 @@ mod manual {
     struct LeaderElection;
     #[doc = include_str!("../../../docs/guides/messages.md")]
     struct Messages;
-    #[doc = include_str!("../../../docs/guides/middleware.md")]
-    struct Middleware;
     #[cfg(feature = "postgres")]
     #[doc = include_str!("../../../docs/guides/outbox.md")]
     struct Outbox;
@@ -231,10 +228,8 @@ mod manual {
     #[doc = include_str!("../../../docs/guides/read-models.md")]
     struct ReadModels;
     #[cfg(feature = "postgres")]
-    #[doc = include_str!("../../../docs/guides/reading-your-writes.md")]
-    struct ReadingYourWrites;
-    #[doc = include_str!("../../../docs/guides/schedules.md")]
-    struct Schedules;
+    #[doc = include_str!("../../../docs/start/recipes.md")]
+    struct Recipes;
     #[doc = include_str!("../../../docs/guides/tenants.md")]
     struct Tenants;
     #[cfg(feature = "sqlite")]

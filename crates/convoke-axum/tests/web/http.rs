@@ -7,6 +7,7 @@ mod errors;
 mod guards;
 mod health;
 mod idempotency;
+mod isolation;
 mod jobs;
 mod message_headers;
 mod openapi;
