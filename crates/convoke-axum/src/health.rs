@@ -262,7 +262,8 @@ async fn ready(mediator: Mediator, told: Arc<LoggedProblems>) -> Response {
     }
     let away = health.dependencies.iter().filter(|one| one.needed && one.problem.is_some());
     let away: Vec<_> = away.map(|one| &*one.name).collect();
-    let reason = if health.stopping { "stopping".to_owned() } else { format!("away: {}", away.join(", ")) };
+    let reason =
+        if health.stopping { "stopping".to_owned() } else { format!("unavailable: {}", away.join(", ")) };
     let problem = ProblemDetails::new(StatusCode::SERVICE_UNAVAILABLE, reason);
     not_stored(problem.retry_after(RETRY_AFTER_SECONDS))
 }

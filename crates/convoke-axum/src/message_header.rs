@@ -107,7 +107,7 @@ impl MessageHeader {
             HeaderSource::Function(value) => (&*self.name, value(request)),
         };
         match value.filter(|value| !value.trim().is_empty()) {
-            None if !self.is_optional => Err(bad_header(field, "it is required, and the request has none")),
+            None if !self.is_optional => Err(bad_header(field, "it is required")),
             value => Ok(value),
         }
     }

@@ -133,7 +133,7 @@ impl EventConsumer {
         let started = Some(resume::NodeStart::now(&self.server));
         let mut cursor = ConsumerCursor { started, ..ConsumerCursor::default() };
         let mut backoff = ATTACH_BACKOFF;
-        self.server.health.consumer_waits(&self.label(), "it is being set up");
+        self.server.health.consumer_waits(&self.label(), "the node is still starting it");
         while self.streams_ready().await {
             match self.attach(&mut cursor).await {
                 Ok(consumer) => {

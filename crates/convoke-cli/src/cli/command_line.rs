@@ -77,7 +77,7 @@ pub(crate) enum ExtraCommand {
     Erase(EraseFlags),
     /// Ends the pause of a handler.
     Resume(ResumeFlags),
-    /// Lists a service's projections, and moves a stopped one on. Needs only the service's database.
+    /// Lists a service's projections, and skips the event that stopped one. Needs only the service's database.
     Projection {
         /// What to do with them.
         #[command(subcommand)]

@@ -24,7 +24,7 @@ impl EventConsumer {
         selection: &GroupSelection,
         cursor: &mut ConsumerCursor,
     ) -> SessionEnd {
-        self.server.health.consumer_waits(label, "it is being set up");
+        self.server.health.consumer_waits(label, "the node is still starting it");
         let mut backoff = ATTACH_BACKOFF;
         let attached = loop {
             match self.attach_range(generation, selection, cursor).await {

@@ -83,7 +83,7 @@ impl JobSupervisor {
 
     async fn supervise(&self, started: oneshot::Sender<Result<(), Error>>) {
         let EventConsumer { server, names, .. } = &self.template;
-        server.health.consumer_waits(&self.template.name, "it is being set up");
+        server.health.consumer_waits(&self.template.name, "the node is still starting it");
         // Subscribes before the first poll, so that a command is either found by it or announced after it.
         let notices = server.link.subscribe(&names.job_notices(), POLL_EVERY, POLL_EVERY).await;
         tokio::select! {

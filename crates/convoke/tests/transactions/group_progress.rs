@@ -284,6 +284,7 @@ async fn the_store_of_busy_groups_levels_off_and_a_long_downtime_repeats_nothing
     let start = async || -> Node {
         let mut config = Config::default();
         (config.retention, config.leave_timeout) = (retention, Duration::from_secs(3));
+        config.handler_timeout = Duration::from_hours(1); // or the held event becomes a dead letter
         let transport = nats::Transport::connect(server.url()).await.unwrap();
         let stores =
             transport.stores_with(nats::StoresConfig::new("convoke").claims_bytes_max(bucket_bytes)).unwrap();

@@ -79,7 +79,7 @@ async fn a_node_whose_cluster_is_down_is_not_ready() {
     n1.member.feels(CoordinatorHealth::Down("no majority answers".to_owned()));
     let (status, problem) = ask(&n1, "GET", "/readyz", "").await;
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
-    assert_eq!(problem["detail"], "away: cluster");
+    assert_eq!(problem["detail"], "unavailable: cluster");
     assert_eq!(ask(&n1, "GET", "/livez", "").await.0, StatusCode::OK);
 }
 

@@ -38,7 +38,7 @@ async fn a_node_whose_broker_is_away_is_alive_and_not_ready_and_tells_strangers_
     assert_eq!(health.json()["dependencies"][1]["status"], "Healthy");
 
     let ready = get(&router, "/readyz").await;
-    assert_eq!(ready.problem(503)["detail"], "away: scripted");
+    assert_eq!(ready.problem(503)["detail"], "unavailable: scripted");
     assert_eq!(ready.header("retry-after"), Some("1"));
     assert_eq!(get(&router, "/livez").await.status, StatusCode::OK);
 }
