@@ -30,7 +30,7 @@ use crate::{
 pub(crate) use conflicts::Conflicts;
 pub(crate) use lease::{Lease, Leases};
 pub(crate) use owned::OwnedClaim;
-pub(crate) use turn::{Grant, NoTurn, Turn, Waiter};
+pub(crate) use turn::{Grant, NoTurn, Turn, Waiter, reply_margin};
 
 /// The number of attempts in a row that may lose their lease. A lease that is lost while the message only waits does not
 /// count.

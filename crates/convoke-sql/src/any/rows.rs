@@ -19,6 +19,20 @@ fn run<'c, 'q>(
     Ok(connection.fetch_many(query.sql(), persistent, arguments))
 }
 
+/// Adds the remedy to the error about a column whose type only one database has.
+fn with_remedy(error: sqlx::Error) -> sqlx::Error {
+    match error {
+        sqlx::Error::ColumnDecode { index, source }
+            if matches!(source.downcast_ref(), Some(sqlx::Error::AnyDriverError(_))) =>
+        {
+            let remedy =
+                format!("select `CAST({index} AS INTEGER)` for a boolean, or `CAST({index} AS TEXT)`");
+            sqlx::Error::ColumnDecode { source: format!("{source}; {remedy}").into(), index }
+        }
+        error => error,
+    }
+}
+
 /// Returns the number of changed rows.
 pub(super) async fn execute<'q>(
     connection: &mut dyn AnyConnectionBackend,
@@ -38,7 +52,7 @@ pub(super) async fn fetch<'q, R: for<'r> FromRow<'r, AnyRow>>(
     rows_max: usize,
 ) -> Result<Vec<R>, sqlx::Error> {
     let (mut results, mut rows) = (run(connection, query)?, Vec::new());
-    while let Some(result) = results.try_next().await? {
+    while let Some(result) = results.try_next().await.map_err(with_remedy)? {
         if let Some(row) = result.right().filter(|_| rows.len() < rows_max) {
             rows.push(R::from_row(&row)?);
         }

@@ -102,3 +102,14 @@ async fn each_migration_is_applied_once_and_whole_on_postgres() {
     let Some(server) = server.option("fsync", "off").start_or_skip("migrations").await else { return };
     check(&server.url()).await;
 }
+
+#[tokio::test]
+async fn the_error_about_a_boolean_column_on_sqlite_names_a_cast_that_works() {
+    let (_folder, database) = sqlite().await;
+    let tasks = Migration::new("tasks", "CREATE TABLE tasks (done BOOLEAN); INSERT INTO tasks VALUES (TRUE)");
+    database.migrate("notes", &[tasks]).await.unwrap();
+    let error = database.fetch_one::<(bool,)>(query("SELECT done FROM tasks")).await.unwrap_err();
+    assert!(error.to_string().contains("CAST(done AS INTEGER)"), "{error}");
+    let cast = database.fetch_one::<(i64,)>(query("SELECT CAST(done AS INTEGER) FROM tasks")).await;
+    assert_eq!(cast.unwrap(), (1,));
+}

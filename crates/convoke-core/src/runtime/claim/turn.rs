@@ -64,8 +64,13 @@ impl Waiter {
     /// The time at which a caller that starts waiting now must get its reply.
     pub(crate) fn reply_by(self) -> Option<Instant> {
         let Self::Caller(deadline) = self else { return None };
-        Some(deadline - REPLY_MARGIN.min(deadline.saturating_duration_since(Instant::now()) / 10))
+        Some(deadline - reply_margin(deadline.saturating_duration_since(Instant::now())))
     }
+}
+
+/// How much of the time that is `left` a waiting caller keeps for its reply.
+pub(crate) fn reply_margin(left: Duration) -> Duration {
+    REPLY_MARGIN.min(left / 10)
 }
 
 impl NodeShared {

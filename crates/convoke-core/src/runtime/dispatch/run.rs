@@ -219,6 +219,7 @@ impl HandlerEndpoint {
         };
         cx.check_steps_format().map_err(DeliveryError::Faulted)?;
         let answer = match delivered {
+            Err(denied @ DeliveryError::Denied(_)) => return Err(denied),
             // A behaviour that refuses when the handler has run cannot undo it.
             Err(failed) if failed.executed() == Executed::No && cx.attempt() > runs_before => {
                 return Err(DeliveryError::fault(failed));

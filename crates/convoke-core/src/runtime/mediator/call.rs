@@ -27,6 +27,7 @@ use crate::{
         error::{DeliveryError, Executed, SendError},
     },
     runtime::{
+        claim::reply_margin,
         dispatch::{Direct, LocalCall, outcome},
         mediator::Mediator,
         metrics::outcome_of_call,
@@ -227,7 +228,13 @@ impl<'a, M: Message> Call<'a, M> {
             now = Instant::now() + backoff.next_pause();
             let may_repeat = may_repeat::<M>(error, unknown.is_some(), repeats);
             let free = matches!(error, SendError::NotReady); // refused at a look: asking again multiplies no overload
-            if !may_repeat || now >= deadline || !(free || repeat_withdrawn || node.budget.withdraw()) {
+            // After a refusal just before the deadline, a repeat's reply would be late, and hide that nothing ran.
+            let is_refused = matches!(error, SendError::Overloaded) && unknown.is_none();
+            let needed = if is_refused { reply_margin(left) } else { Duration::ZERO };
+            if !may_repeat
+                || now + needed >= deadline
+                || !(free || repeat_withdrawn || node.budget.withdraw())
+            {
                 return observed.end(match unknown {
                     // that the last attempt did not run says nothing of the one before it
                     Some(unknown) if error.executed() == Executed::No => (Err(unknown), false),

@@ -158,7 +158,9 @@ async fn a_request_whose_deadline_comes_first_is_overloaded_and_did_not_run() {
     let starts = Starts::default();
     let app = TestApp::start(starts.app().function(mail_rarely)).await;
     app.send(Mail).await.unwrap();
+    let began = Instant::now();
     let error = app.send(Mail).timeout(SECOND).await.unwrap_err();
+    assert_eq!(began.elapsed(), SECOND * 9 / 10, "a repeat could not be answered in time");
     assert!(matches!(error, SendError::Overloaded), "{error:?}");
     assert_eq!((error.executed(), starts.count()), (Executed::No, 1));
 }
