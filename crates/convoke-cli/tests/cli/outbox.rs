@@ -74,12 +74,15 @@ async fn with_redis_and_a_database_the_outbox_is_read_where_the_service_keeps_it
     let file = tempfile::NamedTempFile::new().expect("a file");
     let url = format!("sqlite:{}", file.path().display());
     let stores = stores_in(&SqlitePool::connect(&url).await.expect("it opens")).await;
-    fill(&stores, 2).await;
     let redis_url = redis.url();
     let variables = [("DATABASE_URL", &*url), ("REDIS_URL", &*redis_url)];
     let list = || with_variables(&["outbox", "list", "--service", "orders"], &variables).ended(0);
     list().said(&["0 waiting", "reading Redis, because the database has no record of orders"]);
-    with_variables(&["store", "adopt", "--service", "orders", "--without-broker"], &variables).ended(0);
+    let database = convoke_sql::Database::connect(&url).await.expect("it opens");
+    let node = database.add_to(convoke::App::new("orders")).start().await.expect("it starts");
+    node.ready(Duration::from_mins(1)).await.expect("it is ready");
+    node.stop().await;
+    fill(&stores, 2).await;
     list().said(&["2 waiting, 2 quarantined"]);
 }
 

@@ -77,7 +77,7 @@ async fn over_nats_a_denial_is_invalid_to_earlier_releases() {
 
     let Some(server) = convoke_testing::servers::NatsServer::start_or_skip("callers").await else { return };
     let transport = nats::Transport::connect(server.url()).await.expect("it connects");
-    let node = app().transport(transport).start().await.expect("it starts");
+    let node = app().stores(transport.stores()).transport(transport).start().await.expect("it starts");
     let (nobody, ann) = (node.mediator(), node.mediator().with_caller(Caller::new("ann")));
     for (mediator, status) in [(nobody, 401), (ann, 403)] {
         let Err(SendError::Denied(denied)) = mediator.query(Who).remote().await else {

@@ -18,11 +18,23 @@ const CORE: Layers = &[
 ];
 
 const RUNTIME: Layers = &[
-    &["about_message", "claim_queues", "metrics", "outgoing", "problems", "singleton_state", "staging"],
+    &["claim_queues", "metrics", "outgoing", "problems", "singleton_state", "staging"],
     &["pairing"],
     &["shared", "outbox"],
     &["leading", "tenant"],
-    &["circuit", "claim", "context", "dispatch", "fresh", "limits", "live", "mediator", "node", "projection"],
+    &[
+        "about_message",
+        "circuit",
+        "claim",
+        "context",
+        "dispatch",
+        "fresh",
+        "limits",
+        "live",
+        "mediator",
+        "node",
+        "projection",
+    ],
     &["consumer", "health", "key_search", "singleton"],
     &["report"],
     &["lifecycle", "readiness"],

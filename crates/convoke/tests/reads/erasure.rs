@@ -140,7 +140,9 @@ async fn erases_under_load(lab: Lab) {
         while !is_over.get() {
             publish(&mediator, end..end + 1).await;
             end += 1;
-            sleep(Duration::from_millis(5)).await; // a light load
+            // The load adapts to the machine, so that the projection's backlog stays short.
+            mediator.projections_settled(tokio::time::Instant::now() + PATIENCE).await.unwrap();
+            sleep(Duration::from_millis(5)).await;
         }
     };
     tokio::join!(load, async {
