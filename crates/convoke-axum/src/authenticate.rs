@@ -2,19 +2,22 @@
 use std::{
     convert::Infallible,
     fmt, mem,
+    pin::{Pin, pin},
     sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
 
 use axum::{
-    body::Body,
+    body::{Body, Bytes, HttpBody},
     extract::Request,
     response::{IntoResponse, Response},
 };
 use convoke_core::{BoxFuture, Caller, Executed};
 use futures_util::StreamExt;
 use http::{HeaderValue, StatusCode, header::VARY, request::Parts};
+use http_body_util::BodyExt;
+use hyper::body::Frame;
 use tower::{Layer, Service};
 
 use crate::{ProblemDetails, event_stream::is_event_stream};
@@ -33,8 +36,8 @@ type Verify = dyn Fn(Parts) -> BoxFuture<'static, Result<Caller, ProblemDetails>
 /// Creates a layer that asks your function who sent each request. Convoke verifies no token itself.
 ///
 /// Behind it, each [`Mediator`](convoke_core::Mediator) acts for that caller, also your own routes' `State<Mediator>`: messages
-/// have the caller and its tenant, and idempotency keys and jobs are the caller's own. A clone keeps the caller in a spawned
-/// task. Routes can also take `Extension<Caller>`.
+/// have the caller and its tenant, and idempotency keys and jobs are the caller's own. A spawned task keeps the caller only if
+/// you clone the mediator itself for it, and not an `Arc` around it. Routes can also take `Extension<Caller>`.
 ///
 /// While a response with server-sent events is open, the function is called again every minute with the same request. The
 /// stream ends unless it returns the same caller with the same roles.
@@ -130,8 +133,13 @@ where
             };
             let refused = until_refused(verify, parts.clone(), caller.clone());
             parts.extensions.insert(caller.clone());
-            let mut response =
-                caller.serve(async move { inner.call(Request::from_parts(parts, body)).await }).await?;
+            let mut response = caller
+                .clone()
+                .serve(async move { inner.call(Request::from_parts(parts, body)).await })
+                .await?;
+            if response.body().size_hint().exact().is_none() {
+                response = response.map(|body| Body::new(CallersBody { body, caller }));
+            }
             // The same URL has another answer for each caller.
             response.headers_mut().append(VARY, HeaderValue::from_static("authorization, cookie"));
             if is_event_stream(response.headers()) {
@@ -140,5 +148,24 @@ where
             }
             Ok(response)
         })
+    }
+}
+
+/// A streamed body runs the route's code after the route has returned. That code acts for the caller too.
+struct CallersBody {
+    body: Body,
+    caller: Caller,
+}
+
+impl HttpBody for CallersBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let Self { body, caller } = self.get_mut();
+        pin!(caller.clone().serve(body.frame())).poll(cx)
     }
 }

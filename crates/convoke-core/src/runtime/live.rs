@@ -29,7 +29,7 @@ const UNREAD_MAX: usize = 256;
 const SERVICE: &str = "Live";
 
 tokio::task_local! {
-    /// The tenant of the last stream that the current HTTP request has opened.
+    /// The tenant of the current HTTP request's caller, or of the last stream that the request has opened.
     static STREAM_TENANT: Cell<Option<String>>;
 }
 
@@ -69,6 +69,11 @@ impl LiveListeners {
     }
 }
 
+/// Names the tenant against whose share of streams the current HTTP response counts.
+pub(crate) fn note_stream_tenant(tenant: Option<&str>) {
+    let _ = STREAM_TENANT.try_with(|noted| noted.set(tenant.map(str::to_owned))); // there may be no request
+}
+
 /// Returns `true` for the handler that [`App::live`](crate::App::live) adds.
 pub(crate) fn is_live_handler(info: &HandlerInfo) -> bool {
     info.title.split_once("::") == Some((SERVICE, info.name))
@@ -103,7 +108,7 @@ impl Mediator {
             return Err(DeliveryError::fault(text).into());
         }
         let tenant = self.required_tenant().map_err(SendError::Invalid)?;
-        let _ = STREAM_TENANT.try_with(|noted| noted.set(tenant.clone())); // there may be no request
+        note_stream_tenant(tenant.as_deref());
         let topic = Topic { event: E::NAME, tenant, key: key.to_owned() };
         let mut channels = self.node.live.channels.lock();
         let events = channels.entry(topic.clone()).or_insert_with(|| broadcast::Sender::new(UNREAD_MAX));
@@ -111,8 +116,8 @@ impl Mediator {
         Ok(stream::unfold(listener, Listener::next::<E>).fuse().boxed())
     }
 
-    /// Runs a future, and also returns the tenant for which it has called [`live`](Self::live). The HTTP server
-    /// counts the response against that tenant's share of streams.
+    /// Runs a future, and also returns the tenant for which it has served a caller or called [`live`](Self::live). The
+    /// HTTP server counts the response against that tenant's share of streams.
     #[doc(hidden)]
     pub async fn with_live_tenant<T>(future: impl Future<Output = T>) -> (T, Option<String>) {
         STREAM_TENANT.scope(Cell::default(), async { (future.await, STREAM_TENANT.with(Cell::take)) }).await

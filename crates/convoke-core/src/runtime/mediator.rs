@@ -233,7 +233,7 @@ impl Mediator {
     fn envelope(&self, headers: &[(String, String)], key: Option<String>) -> Result<Envelope, Invalid> {
         let mut envelope = Envelope::caused_by(self.cause(), headers)?;
         if self.may_name_caller() {
-            self.name_caller(&mut envelope)?;
+            self.name_caller(&mut envelope, headers)?;
         }
         let mut envelope = envelope.map_or_else(Envelope::first, |envelope| *envelope);
         envelope.set_key(key.map(|key| self.own_key(key)))?;

@@ -6,7 +6,7 @@ use super::Context;
 use crate::{
     backend::transport::Outgoing,
     base::log_limit::LogLimit,
-    message::{Invalid, MessageKind, outcome::Fault},
+    message::{Invalid, MessageKind, envelope::Envelope, outcome::Fault},
     runtime::{node::NodeInner, staging::StagedMessages},
 };
 
@@ -31,7 +31,8 @@ impl Context {
 }
 
 impl NodeInner {
-    /// Rejects an event without a tenant in edition 2027, because it would stop a projection for all tenants.
+    /// Rejects an event without a tenant in edition 2027, because it would stop a projection for all tenants. Rejects one for
+    /// another tenant than its caller's in any edition, because its handlers would apply the caller's roles there.
     #[inline]
     pub(crate) fn check_event_tenant(&self, event: &Outgoing) -> Result<(), Invalid> {
         match self.required_tenant(|name| event.envelope.headers.get(name)) {
@@ -44,9 +45,15 @@ impl NodeInner {
                     );
                 }
             }
+            Ok(Some(tenant)) => return event.envelope.check_caller(Some(tenant)),
             _ => {}
         }
         Ok(())
+    }
+
+    /// Rejects a job for another tenant than its caller's, which would only be dead-lettered.
+    pub(crate) fn check_callers_tenant(&self, job: &Envelope) -> Result<(), Invalid> {
+        self.tenant_of(job).map_or(Ok(()), |tenant| job.check_caller(Some(tenant)))
     }
 
     /// Takes the reason why staged messages cannot leave. Only now are their headers complete.
@@ -54,10 +61,13 @@ impl NodeInner {
         if self.tenant_header.is_none() {
             return staged.problem.take();
         }
-        let messages = staged.messages.iter().map(|item| &item.message);
-        let mut events = messages.filter(|message| message.kind == MessageKind::Event);
+        let check = |message: &Outgoing| match message.kind {
+            MessageKind::Event => self.check_event_tenant(message),
+            _ => self.check_callers_tenant(&message.envelope),
+        };
+        let mut messages = staged.messages.iter().map(|item| &item.message);
         if let Some((name, invalid)) =
-            events.find_map(|event| Some((event.name, self.check_event_tenant(event).err()?)))
+            messages.find_map(|message| Some((message.name, check(message).err()?)))
         {
             staged.refuse(name, &invalid);
         }

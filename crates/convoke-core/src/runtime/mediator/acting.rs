@@ -2,10 +2,13 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::Mediator;
-use crate::message::{
-    Invalid,
-    caller::{self, CALLER_HEADER, Caller},
-    envelope::Envelope,
+use crate::{
+    message::{
+        Invalid,
+        caller::{self, CALLER_HEADER, Caller},
+        envelope::Envelope,
+    },
+    runtime::live::note_stream_tenant,
 };
 
 tokio::task_local! {
@@ -34,6 +37,7 @@ impl Caller {
         if !HAS_REQUEST_CALLERS.load(Ordering::Relaxed) {
             HAS_REQUEST_CALLERS.store(true, Ordering::Release);
         }
+        note_stream_tenant(self.tenant());
         REQUEST_CALLER.scope(self, request)
     }
 }
@@ -63,10 +67,15 @@ impl Mediator {
 
     /// Returns a mediator that acts for the service itself, even in a handler or behind `authenticate`.
     ///
-    /// A tenant header that was set or carried stays.
+    /// It keeps its tenant. To act for another one, call [`with_header`](Self::with_header) afterwards.
     #[must_use]
     pub fn without_caller(&self) -> Self {
-        Self { acting: Acting::Nobody, ..self.clone() }
+        let nobody = Self { acting: Acting::Nobody, ..self.clone() };
+        let (Some(header), Some(caller)) = (&self.node.tenant_header, self.own_caller()) else {
+            return nobody;
+        };
+        // An empty tenant is invalid, and none at all would make this the operator's mediator.
+        nobody.with_header(header, self.tenant_of_caller(&caller).ok().flatten().unwrap_or_default())
     }
 
     /// Returns the caller that its messages have.
@@ -102,14 +111,22 @@ impl Mediator {
         !matches!(self.acting, Acting::Unset) || HAS_REQUEST_CALLERS.load(Ordering::Relaxed)
     }
 
-    /// Writes its own caller and that caller's tenant into the envelope of a new message.
-    pub(super) fn name_caller(&self, envelope: &mut Option<Box<Envelope>>) -> Result<(), Invalid> {
+    /// Writes its own caller and that caller's tenant into the envelope of a new message, whose sender has set these headers.
+    pub(super) fn name_caller(
+        &self,
+        envelope: &mut Option<Box<Envelope>>,
+        headers: &[(String, String)],
+    ) -> Result<(), Invalid> {
         if let (Acting::Nobody, Some(envelope)) = (&self.acting, &mut *envelope) {
             envelope.headers.remove(CALLER_HEADER);
         }
         let Some(caller) = self.own_caller() else { return Ok(()) };
         let envelope = envelope.get_or_insert_with(|| Box::new(Envelope::first()));
         if let (Some(header), Some(tenant)) = (&self.node.tenant_header, self.tenant_of_caller(&caller)?) {
+            let set = headers.iter().rfind(|(name, _)| name.eq_ignore_ascii_case(header));
+            if set.is_some_and(|(_, set)| set.trim() != tenant) {
+                return Err(caller::other_tenant());
+            }
             envelope.add_header(header, tenant)?;
         }
         let added = envelope.headers.insert(CALLER_HEADER, &caller.to_header()?);

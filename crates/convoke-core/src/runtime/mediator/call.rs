@@ -166,7 +166,7 @@ impl<'a, M: Message> Call<'a, M> {
         }
         let mut envelope = Envelope::caused_by(self.mediator.cause(), &self.headers).ok()?;
         if self.mediator.may_name_caller() {
-            self.mediator.name_caller(&mut envelope).ok()?;
+            self.mediator.name_caller(&mut envelope, &self.headers).ok()?;
         }
         server.node.check_tenant(&server.endpoint.info, envelope.as_deref()).ok()?;
         Some((direct, LocalCall { server, envelope, limit, outer }))

@@ -90,6 +90,7 @@ impl<'a, C: Command> Enqueue<'a, C> {
         let deadline = mediator.deadline(Instant::now(), timeout);
         let mut envelope = mediator.envelope(&headers, key).map_err(SendError::Invalid)?;
         mediator.node.required_tenant(|name| envelope.headers.get(name)).map_err(SendError::Invalid)?;
+        mediator.node.check_callers_tenant(&envelope).map_err(SendError::Invalid)?;
         envelope.source = Some(mediator.node().into());
         let id = envelope.id();
         let mut command = Outgoing::of(command, envelope).map_err(SendError::Invalid)?;

@@ -1,5 +1,5 @@
 //! Whose jobs, dead letters and history a mediator may see and change.
-use super::Mediator;
+use super::{Mediator, acting::Acting};
 use crate::message::{
     caller::{CALLER_HEADER, Caller},
     envelope::Envelope,
@@ -51,7 +51,7 @@ impl Mediator {
     /// A handler's mediator has its message's tenant in edition 2027, and in any edition if the message has a caller.
     #[must_use]
     pub fn as_operator(&self) -> Self {
-        Self::of(self.node.clone()).without_caller()
+        Self { acting: Acting::Nobody, ..Self::of(self.node.clone()) }
     }
 
     pub(crate) fn viewer(&self) -> Viewer {
