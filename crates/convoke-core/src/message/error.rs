@@ -68,7 +68,7 @@ pub enum SendError<E> {
     Interrupted(String),
     /// The caller is unknown, or may not do this. The request changed nothing.
     #[error("denied: {0}")]
-    Denied(Denied),
+    Denied(#[source] Denied),
 }
 
 /// An error and what caused it as one text. An outer error often repeats the inner one's words: they are told once.
@@ -200,11 +200,11 @@ impl From<Denied> for DeliveryError {
 }
 
 impl DeliveryError {
-    /// The end of a handler that returned this fault.
+    /// The end of a handler that returned this fault. The denial of a nested call stays a fault, because this handler has run.
     pub(crate) fn of_handler(fault: Fault) -> Self {
         match fault.source().downcast_ref::<Denied>() {
             Some(denied) => Self::Denied(denied.clone()),
-            None => Self::Faulted(fault),
+            None => Self::Faulted(fault.poisoned_if_denied()),
         }
     }
 

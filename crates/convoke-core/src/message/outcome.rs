@@ -9,7 +9,10 @@ use std::{
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
-use crate::{BoxError, message::Message};
+use crate::{
+    BoxError,
+    message::{Message, denied::Denied},
+};
 
 /// The return type of a handler for `M`: its reply, or a [`Failure`].
 pub type Outcome<M> = Result<<M as Message>::Reply, Failure<<M as Message>::Error>>;
@@ -157,6 +160,15 @@ impl Fault {
         let mut fault = Self::new(source);
         fault.0.poison = true;
         fault
+    }
+    /// Rules out a retry if a denial caused the fault. A retry would have the same caller, and the failures of one caller would
+    /// open the circuit breaker for all.
+    pub(crate) fn poisoned_if_denied(mut self) -> Self {
+        let first: &(dyn std::error::Error + 'static) = self.source();
+        let causes = std::iter::successors(Some(first), |&error| error.source());
+        let is_denied = causes.take(CHAIN_MAX).any(<dyn std::error::Error>::is::<Denied>);
+        self.0.poison |= is_denied && self.0.retry_after.is_none();
+        self
     }
     /// A fault of a step whose service or broker is unavailable.
     pub(crate) fn away(source: impl Into<BoxError>) -> Self {

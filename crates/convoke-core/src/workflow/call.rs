@@ -78,13 +78,14 @@ async fn call<C: Command>(
         Ok(reply) => Ok(reply),
         Err(SendError::Rejected(rejection)) => Err(rejection),
         Err(SendError::KeyReused) => return Err(changed(name)),
+        Err(SendError::Denied(denied)) => {
+            return Err(Fault::poison(NoAnswer { step: name.to_owned(), source: denied.into() }));
+        }
         Err(error) => {
             let has_failed = match &error {
                 // A reply has only the text of a fault, which says whether the handler lost its store.
                 SendError::Faulted(text) => !text.starts_with(&StoreError::unavailable("").to_string()),
-                error => {
-                    matches!(error, SendError::Invalid(_) | SendError::Undecodable(_) | SendError::Denied(_))
-                }
+                error => matches!(error, SendError::Invalid(_) | SendError::Undecodable(_)),
             };
             let fault = NoAnswer { step: name.to_owned(), source: error.to_string().into() };
             return Err(if has_failed { Fault::new(fault) } else { Fault::away(fault) });
