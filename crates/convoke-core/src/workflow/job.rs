@@ -58,7 +58,8 @@ impl Mediator {
     /// command was enqueued without a key, pass its ID.
     ///
     /// The node must use the same stores and the same [tenant header](crate::App::tenant) as the service that handles
-    /// the command. With tenants, it finds only the jobs of this mediator's [tenant](Self::with_header).
+    /// the command. With tenants, it finds only the jobs of this mediator's [tenant](Self::with_header). A handler's mediator
+    /// looks among the jobs that the tenant's callers share, and then among those of its message's caller.
     ///
     /// ```no_run
     /// # use convoke_core::{BoxError, Command, Mediator, job::JobState};
@@ -266,8 +267,22 @@ impl UntypedJob {
                     store.name()
                 ),
             )),
+            ClaimStatus::Absent => {
+                Ok(self.look_for_caller(&key).await?.unwrap_or((key, ClaimStatus::Absent)))
+            }
             status => Ok((key, status)),
         }
+    }
+
+    /// A handler's keys are shared, but its caller may have enqueued the job directly, under a key of their own.
+    async fn look_for_caller(&self, shared: &ClaimKey) -> Result<Option<(ClaimKey, ClaimStatus)>, JobError> {
+        let own = self.mediator.caller().map(|caller| caller.own_key(self.key.clone()));
+        let Some(key) = own.filter(|own| *own != self.key) else { return Ok(None) };
+        let key = ClaimKey { scope: shared.scope.clone(), key };
+        let status = self.node().stores.idempotency.look(&key).await.map_err(JobError::of_store)?;
+        let is_known =
+            status != ClaimStatus::Absent || self.unclaimed_state(&key).await? != JobState::Unknown;
+        Ok(is_known.then_some((key, status)))
     }
 
     fn tenant(&self) -> Result<Option<String>, JobError> {
