@@ -14,8 +14,8 @@ use crate::{
     runtime::node::NodeInner,
 };
 
-/// The roles that a caller may have gained and still get a stored reply. Each doubles the sets that are tried.
-const GAINED_ROLES_MAX: usize = 12;
+/// The most subsets of a caller's roles that are compared with the first attempt's. Those that leave out the fewest come first.
+const ROLE_SETS_MAX: usize = 8192;
 /// The number of recent keys whose headers a node without the edition remembers.
 const RECENT_KEYS: usize = 16_384;
 
@@ -56,12 +56,13 @@ impl RequestMark {
 
     /// Returns `true` if the caller still has each role of the set with this hash.
     pub(crate) fn has_roles(&self, first: u32) -> bool {
-        let mut sets = vec![self.roles.iter().fold(0, |all, role| all ^ role)];
-        for role in self.roles.iter().take(GAINED_ROLES_MAX) {
-            let without: Vec<_> = sets.iter().map(|set| set ^ role).collect();
-            sets.extend(without);
+        // Each set has the index from which further roles can be left out, so that no set is built twice.
+        let (mut sets, mut next) = (vec![(self.roles.iter().fold(0, |all, role| all ^ role), 0)], 0);
+        while let Some(&(set, from)) = sets.get(next).filter(|_| sets.len() < ROLE_SETS_MAX) {
+            sets.extend(self.roles.iter().enumerate().skip(from).map(|(at, role)| (set ^ role, at + 1)));
+            next += 1;
         }
-        sets.contains(&first)
+        sets.iter().any(|(set, _)| *set == first)
     }
 }
 
