@@ -1,6 +1,7 @@
 //! Messages as routes, errors as problem+json, health and guards, without a socket.
 
 mod app;
+mod caller_scope;
 mod client;
 mod content;
 mod errors;

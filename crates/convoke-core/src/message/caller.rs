@@ -75,7 +75,8 @@ impl Caller {
 
     /// Checks that the caller has this role: `caller.require("billing")?`.
     ///
-    /// It also holds for a retry: a caller who has lost a role since the first attempt does not get the stored reply.
+    /// It also holds for a retry: a caller who has lost a role since the first attempt does not get the stored reply. That excludes
+    /// a command whose key a handler chose, because the tenant's callers share its reply. Check the role in that handler too.
     ///
     /// # Errors
     /// Returns a denial with the status 403.

@@ -72,3 +72,23 @@ async fn a_stream_ends_within_a_minute_after_its_token_is_revoked() {
     IS_VALID.store(false, Ordering::SeqCst);
     timeout(Duration::from_secs(60), whole).await.expect("it ends in time").expect("it ends cleanly");
 }
+
+#[tokio::test]
+async fn any_stream_of_a_caller_counts_against_its_tenants_share() {
+    let node = App::new("parcels").tenant("tenant").start().await.expect("it starts");
+    let verify = async |request: http::request::Parts| {
+        let tenant = request.headers["x-tenant"].to_str().expect("text");
+        Ok::<_, Denied>(Caller::new("ann").with_tenant(tenant))
+    };
+    let endless = get(async || event_stream(stream::pending::<()>()));
+    let router = Router::new().route("/live", endless).route_layer(authenticate(verify));
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let served =
+        serve_node(node, listener, router, ServeConfig::default().streams_max(2)).expect("it listens");
+    let mut held = Vec::new();
+    for (tenant, expected) in [("acme", 200), ("acme", 503), ("globex", 200)] {
+        let (status, client) = open(served.address(), tenant).await;
+        assert_eq!(status, expected, "stream {} of {tenant}", held.len());
+        held.push(client);
+    }
+}
