@@ -6,6 +6,7 @@ pub(crate) mod erase;
 pub(crate) mod history;
 pub(crate) mod letter_search;
 pub(crate) mod pauses;
+mod services;
 mod shown;
 
 use std::time::Duration;

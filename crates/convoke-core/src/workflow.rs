@@ -26,7 +26,7 @@ mod wait_any;
 pub(crate) use awaited_handlers::Waits;
 pub use call::Step;
 pub(crate) use continuation::{first_run, is_wait_timer};
-pub(crate) use erasure::{AwaitedRecord, erase_job, erase_steps};
+pub(crate) use erasure::{AwaitedRecord, erase_in_groups, erase_job, erase_steps};
 pub(crate) use job::{DeadStage, KeyUse, note_dead_letter};
 pub use job::{Job, JobError, JobErrorKind, JobState, JobStep, JobWait, UntypedJob};
 pub(crate) use run_end::{EndedSteps, FailedRun, WAITED_RETENTION};

@@ -1,4 +1,4 @@
-//! Erases a key through one running node of each service.
+//! Erases a key through one running node of each service and set of handlers.
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -7,15 +7,11 @@ use std::{
 use convoke_core::report::{Erasure, JobReply, JobRequest};
 use serde_json::json;
 
-use super::desk::{JobDesk, Wanted, unexpected};
-use crate::{
-    CommandFailure, Exit,
-    cli::EraseFlags,
-    nodes,
-    print::Printer,
-    settings::{self, Settings},
-    standalone,
+use super::{
+    desk::{JobDesk, Wanted, unexpected},
+    services,
 };
+use crate::{CommandFailure, Exit, cli::EraseFlags, print::Printer, settings::Settings};
 
 /// How long one service may take.
 const ERASE_WITHIN: Duration = Duration::from_mins(30);
@@ -25,23 +21,41 @@ pub(crate) async fn erase(
     settings: &Settings,
     printer: &Printer,
 ) -> Result<Exit, CommandFailure> {
-    let services = services(settings, flags.service.as_deref()).await?;
+    let services = services::find(settings, flags.service.as_deref()).await?;
+    let mut desks = Vec::new();
+    for (service, nodes) in &services.running {
+        let mut desk = JobDesk::open(settings, Some(service), Wanted::Service).await?;
+        // A node of 0.1.2 would take erased events for lost ones. It does not know pauses either.
+        for node in nodes {
+            desk.nodes = vec![node.clone()];
+            desk.ask_each(&JobRequest::ListPauses).await?;
+        }
+        desk.nodes.clone_from(nodes);
+        desks.push((service.as_str(), desk));
+    }
     // Nothing is erased unless every service accepts the key and the tenant.
-    let mut results = ask_all(settings, &services, flags, true).await?;
+    let mut results = ask_all(&desks, flags, true, true).await?;
     if flags.yes {
-        results = ask_all(settings, &services, flags, false).await?;
+        results = if desks.len() > 1 { ask_all(&desks, flags, false, true).await? } else { Vec::new() };
+        results.extend(ask_all(&desks, flags, false, false).await?);
     }
     // One service that knows a message is enough.
-    let mut foreign: BTreeSet<_> = results.values().flat_map(|one| &one.foreign).collect();
-    foreign.retain(|name| results.values().all(|one| one.foreign.contains(*name)));
-    let mut problems: Vec<_> = results
-        .iter()
-        .flat_map(|(of, one)| one.problems.iter().map(move |text| format!("{of}: {text}")))
-        .collect();
+    let last_round = || results.iter().rev().take(desks.len()).map(|(_, one)| &one.foreign);
+    let mut foreign: BTreeSet<_> = last_round().flatten().collect();
+    foreign.retain(|name| last_round().all(|names| names.contains(*name)));
+    let (mut problems, mut found) = (BTreeSet::from_iter(services.stopped), BTreeMap::new());
+    for (service, result) in &results {
+        problems.extend(result.problems.iter().map(|text| format!("{service}: {text}")));
+        let places: &mut BTreeMap<_, u64> = found.entry(service).or_default();
+        for (place, count) in &result.found {
+            // In a preview, the nodes of a service count the same messages.
+            let total = places.entry(place).or_default();
+            *total = if flags.yes { total.saturating_add(*count) } else { (*total).max(*count) };
+        }
+    }
     problems.extend(
         foreign.iter().map(|name| format!("no service that was asked can erase {name}; start its service")),
     );
-    let found: BTreeMap<_, _> = results.iter().map(|(service, one)| (service, &one.found)).collect();
     let data = json!({
         "erased": flags.yes, "complete": problems.is_empty(), "found": found, "problems": problems,
         "not_reached": Erasure::NOT_REACHED,
@@ -65,32 +79,19 @@ pub(crate) async fn erase(
     Ok(if problems.is_empty() { Exit::Fine } else { Exit::Failed })
 }
 
-async fn services(settings: &Settings, wanted: Option<&str>) -> Result<BTreeSet<String>, CommandFailure> {
-    if let Some((service, _)) = standalone::find(settings, wanted).await? {
-        return Ok([service].into());
-    }
-    let client = settings::connect(settings).await?.client_of(&settings.namespace)?;
-    let (_, reports) = nodes::look(&client, wanted).await?;
-    if reports.is_empty() {
-        return Err(nodes::none_replied(&settings.namespace, wanted));
-    }
-    Ok(reports.into_iter().map(|report| report.service).collect())
-}
-
 async fn ask_all<'a>(
-    settings: &Settings,
-    services: &'a BTreeSet<String>,
+    desks: &[(&'a str, JobDesk)],
     EraseFlags { key, tenant, .. }: &EraseFlags,
     preview: bool,
-) -> Result<BTreeMap<&'a str, Erasure>, CommandFailure> {
-    let request = JobRequest::Erase { key: key.clone(), tenant: tenant.clone(), preview };
-    let mut results = BTreeMap::new();
-    for service in services {
-        let desk = JobDesk::open(settings, Some(service), Wanted::Service).await?;
+    keeps_events: bool,
+) -> Result<Vec<(&'a str, Erasure)>, CommandFailure> {
+    let request = JobRequest::Erase { key: key.clone(), tenant: tenant.clone(), preview, keeps_events };
+    let mut results = Vec::new();
+    for (service, desk) in desks {
         let JobReply::Erasure(erasure) = desk.ask_each_within(&request, ERASE_WITHIN).await? else {
             return Err(unexpected());
         };
-        results.insert(service.as_str(), erasure);
+        results.push((*service, erasure));
     }
     Ok(results)
 }

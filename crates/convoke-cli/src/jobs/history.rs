@@ -5,19 +5,19 @@ use convoke_core::report::{JobReply, JobRequest, KeyHistory};
 use jiff::Timestamp;
 use serde::Serialize;
 
-use super::desk::{JobDesk, Wanted, unexpected};
+use super::{
+    desk::{JobDesk, Wanted, unexpected},
+    services,
+};
 use crate::{
-    CommandFailure, Exit,
-    cli::HistoryFlags,
-    nodes,
-    print::Printer,
-    settings::{self, Settings},
-    standalone,
-    way::MessageWay,
+    CommandFailure, Exit, cli::HistoryFlags, print::Printer, settings::Settings, standalone, way::MessageWay,
 };
 
 const BY_ID_IS_PARTIAL: &str = "This may be incomplete: it has only the latest attempts that running nodes remember, and none from before \
     their start. Use --key for the stored history.";
+
+const ONLY_KEPT: &str =
+    "\nWithout NATS, handled events are missing unless the service keeps their type; see `App::keeps`.";
 
 #[derive(Serialize)]
 struct MergedHistory {
@@ -40,7 +40,10 @@ pub(crate) async fn history(
     }
     let (mut all, mut failure) =
         (MergedHistory { services: Vec::new(), history: KeyHistory::default() }, None);
-    for service in services(flags, settings).await? {
+    let services = services::find(settings, flags.service.as_deref()).await?;
+    all.history.gaps.extend(services.stopped);
+    let has_broker = services.running.iter().any(|(_, nodes)| !nodes.is_empty());
+    for service in services.running.into_iter().map(|(service, _)| service).collect::<BTreeSet<_>>() {
         let merged = &mut all.history;
         match of_service(&service, flags, settings).await {
             Ok(found) => {
@@ -68,21 +71,8 @@ pub(crate) async fn history(
     if let Some(failure) = failure.filter(|_| all.services.is_empty()) {
         return Err(failure);
     }
-    printer.data(&all, || text(&all));
+    printer.data(&all, || text(&all) + if has_broker { "" } else { ONLY_KEPT });
     Ok(if all.history.gaps.is_empty() && !all.history.entries.is_empty() { Exit::Fine } else { Exit::Failed })
-}
-
-async fn services(flags: &HistoryFlags, settings: &Settings) -> Result<BTreeSet<String>, CommandFailure> {
-    if let Some(service) = &flags.service {
-        return Ok([service.clone()].into());
-    }
-    if let Some((service, _)) = standalone::find(settings, None).await? {
-        return Ok([service].into());
-    }
-    let client = settings::connect(settings).await?.client_of(&settings.namespace)?;
-    let services: BTreeSet<_> =
-        nodes::look(&client, None).await?.1.into_iter().map(|report| report.service).collect();
-    if services.is_empty() { Err(nodes::none_replied(&settings.namespace, None)) } else { Ok(services) }
 }
 
 async fn of_service(
@@ -124,10 +114,7 @@ fn text(MergedHistory { services, history }: &MergedHistory) -> String {
         lines.push("Nothing was found for this key.".to_owned());
     }
     let since = part(", with the stream's events since ", history.searched_since_unix_ms.map(time));
-    lines.push(format!(
-        "Searched {}{since}. A service that is not running is not searched.",
-        services.join(", ")
-    ));
+    lines.push(format!("Searched {}{since}.", services.join(", ")));
     lines.extend(
         history
             .unread

@@ -7,6 +7,7 @@ mod dead;
 mod describe;
 mod doctor;
 mod doctor_accept;
+mod erase;
 mod formats;
 mod group;
 mod history;

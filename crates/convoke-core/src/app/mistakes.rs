@@ -59,7 +59,7 @@ fn key_without_order(info: &HandlerInfo) -> Option<String> {
     Some(format!(
         "handles `{name}` ({at}), whose `key` does not order its runs across nodes: for an order, publish an event with \
          that key to a `group`; to run one at a time in any order, add `exclusive = \"..\"` to `#[handler]`; if runs may \
-         overlap, remove the `key` or write `#[handler(unordered)]`"
+         overlap, write `#[handler(unordered)]`, which keeps the key for history and erasure"
     ))
 }
 

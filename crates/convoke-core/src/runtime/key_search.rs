@@ -24,7 +24,7 @@ const LANES: u64 = 8;
 /// The dead letters, delayed commands or kept events that one call examines.
 const BATCH: usize = 256;
 /// The most wire names that are remembered as unread.
-const UNREAD_MAX: usize = 32;
+const UNREAD_MAX: usize = 1024;
 /// The start of the wire names of Convoke's own messages.
 const OWN_PREFIX: &str = "convoke.";
 
@@ -61,9 +61,12 @@ impl<'a> KeySearch<'a> {
         key.flatten().is_some_and(|key| key == self.key)
     }
 
-    /// Like [`matches`](Self::matches), but a command's idempotency key counts too, because it names the job.
+    /// Like [`matches`](Self::matches), but a command's idempotency key counts too, because it names the job. A caller's key has a prefix.
     pub(crate) fn matches_job(&self, name: &str, payload: Option<&Payload>, envelope: &Envelope) -> bool {
-        envelope.idempotency_key.as_deref() == Some(self.key) && self.node.tenant_of(envelope) == self.tenant
+        let of_caller = || Some(envelope.caller().ok()??.own_key(self.key.to_owned()));
+        let is_named = |stored: &str| stored == self.key || of_caller().is_some_and(|key| key == stored);
+        envelope.idempotency_key.as_deref().is_some_and(is_named)
+            && self.node.tenant_of(envelope) == self.tenant
             || payload.is_some_and(|payload| self.matches(name, payload, envelope))
     }
 

@@ -1,4 +1,4 @@
-//! Ends a job without running it, and removes the records of workflows.
+//! Ends a job or a group's work on an event without running it, and removes the records of workflows.
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -9,7 +9,7 @@ use super::{
 use crate::{
     BoxError,
     backend::{
-        store::{Claim, ClaimHolder, Claimed, StoreError, StoredOutcome, VersionedRecord},
+        store::{Claim, ClaimHolder, ClaimKey, Claimed, StoreError, StoredOutcome, VersionedRecord},
         transport::{Incoming, Outgoing},
     },
     runtime::{dispatch::HandlerEndpoint, node::NodeInner},
@@ -53,25 +53,13 @@ pub(crate) async fn erase_job(
     job: &Incoming,
     erased_key: &str,
 ) -> Result<(), BoxError> {
-    let (command, limits, store) = (endpoint.info.name, &node.config.limits, &node.stores.idempotency);
+    let (command, limits) = (endpoint.info.name, &node.config.limits);
     // A job that cannot be decoded never runs, so it needs no outcome.
     let own = endpoint.read(&job.payload, limits).and_then(|body| endpoint.fingerprint(&*body, job, limits));
     let (mut message_id, fingerprint) = first_run(&job.envelope, *own.as_ref().unwrap_or(&0));
     if own.is_ok() {
-        let (key, owner) = (node.claim_key(command, &job.envelope), Uuid::now_v7());
-        match store.claim(&key, Claim { owner, message_id, fingerprint, lease: node.config.lease }).await? {
-            Claimed::Owned { fence, message_id: first, .. } => {
-                message_id = first;
-                let outcome = StoredOutcome { rejected: false, answer: Default::default() };
-                let retention = node.config.retention.max(WAITED_RETENTION);
-                if !store.complete(&key, ClaimHolder { owner, fence }, outcome, retention).await? {
-                    return Err(format!("a job of `{command}` has started").into());
-                }
-            }
-            Claimed::Busy { .. } => return Err(format!("a job of `{command}` is running").into()),
-            // A command whose idempotency key belongs to another payload never runs.
-            Claimed::Done(_) | Claimed::Mismatch => {}
-        }
+        let key = node.claim_key(command, &job.envelope);
+        message_id = end_claim(node, &key, message_id, fingerprint, &endpoint.info.title).await?;
     }
     let record = JobRecord::load(node, command, message_id).await?;
     for wait in record.value.waits.iter().filter(|wait| wait.key != erased_key) {
@@ -81,6 +69,41 @@ pub(crate) async fn erase_job(
     }
     erase_steps(node, command, message_id).await?;
     Ok(node.stores.inbox.remove(record.scope()).await?)
+}
+
+/// Marks an event as handled by this service's groups, whose nodes may hold it in memory, and removes their steps.
+pub(crate) async fn erase_in_groups(node: &NodeInner, event: &Incoming) -> Result<(), BoxError> {
+    let (identity, id) = (&node.identity, event.envelope.id());
+    for info in node.activity.handlers.iter().map(|handler| &handler.info) {
+        let Some(group) = info.options.group.filter(|_| info.name == &*event.name) else { continue };
+        let scope = format!("{}:{}:{group}:{}", identity.namespace, identity.service, info.title);
+        end_claim(node, &ClaimKey { scope, key: id.to_string() }, id, 0, &info.title).await?;
+        erase_steps(node, &info.title, id).await?;
+    }
+    Ok(())
+}
+
+/// Stores an empty outcome unless there is one. Returns the ID of the message that first had the claim.
+async fn end_claim(
+    node: &NodeInner,
+    key: &ClaimKey,
+    message_id: Uuid,
+    fingerprint: u128,
+    handler: &str,
+) -> Result<Uuid, BoxError> {
+    let (store, owner) = (&node.stores.idempotency, Uuid::now_v7());
+    let running = || format!("`{handler}` is still handling one of them").into();
+    match store.claim(key, Claim { owner, message_id, fingerprint, lease: node.config.lease }).await? {
+        Claimed::Owned { fence, message_id: first, .. } => {
+            let outcome = StoredOutcome { rejected: false, answer: Default::default() };
+            let retention = node.config.retention.max(WAITED_RETENTION);
+            let is_ended = store.complete(key, ClaimHolder { owner, fence }, outcome, retention).await?;
+            is_ended.then_some(first).ok_or_else(running)
+        }
+        Claimed::Busy { .. } => Err(running()),
+        // A command whose idempotency key belongs to another payload never runs.
+        Claimed::Done(_) | Claimed::Mismatch => Ok(message_id),
+    }
 }
 
 /// Removes the steps that one owner has stored for a message.

@@ -234,6 +234,17 @@ impl StepsRecord {
         steps.into_iter().map(|(finished, name)| (name, finished.map(|(_, at)| at))).collect()
     }
 
+    /// How a finished step ended, for display.
+    pub(super) fn end_of(&self, name: &str) -> &'static str {
+        let is_nil =
+            |step: &StoredStep| step.answer.as_deref().or(step.guarded_answer.as_deref()) == Some(NIL);
+        match self.0.get(name) {
+            Some(step) if step.is_cancelled => "cancelled",
+            Some(step) if name.starts_with(WAIT_PREFIX) && is_nil(step) => "timed out",
+            _ => "finished",
+        }
+    }
+
     /// The steps that failed before the handler tried again or went on, each with its errors.
     pub(super) fn errors(&self) -> impl Iterator<Item = (&str, String)> {
         self.0.keys().filter_map(|name| name.strip_prefix(MARK_PREFIX)).flat_map(|name| {

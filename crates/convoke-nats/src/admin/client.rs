@@ -3,6 +3,8 @@
 mod discovery;
 mod events;
 
+use std::collections::BTreeSet;
+
 use async_nats::Subject;
 use convoke_core::{
     DeliveryError, MessageKind,
@@ -26,7 +28,7 @@ use crate::{
     },
     connection::denied::DeniedSubject,
     dead_letters::gone_nodes::{self, GoneNode},
-    jetstream::format,
+    jetstream::{format, stream_reader::StreamReader},
     responder::discovery_responder::job_requests,
     server::ServerAccess,
     wire,
@@ -241,6 +243,23 @@ impl NamespaceClient {
             denied = self.server.link.denial(is_api) => Err(Error::refused(failed(denied.to_string()))),
             read = reader.read() => read.map_err(|error| Error::unavailable(failed(error.to_string()))),
         }
+    }
+
+    /// Lists the services that have consumers of events or dead letters, whether they are running or not.
+    ///
+    /// # Errors
+    /// Returns an error if JetStream does not reply or denies permission.
+    pub async fn stored_services(&self, deadline: Instant) -> Result<BTreeSet<String>, Error> {
+        let (requests, names) = (&self.server.requests, &self.names);
+        let consumers = requests.consumer_names(&names.stream(StreamSource::Events)).await;
+        let consumers = consumers.map_err(|error| Error::unavailable(error.to_string()))?;
+        let (letters, filter) =
+            (StreamReader::new(requests, names.dead_stream()), format!("{}.dead.*.>", names.namespace));
+        let letters =
+            letters.usage(Some(&filter), deadline).await.map_err(Error::unavailable)?.state.subjects;
+        let services = consumers.iter().filter_map(|name| Some(name.split_once("__")?.0));
+        let services = services.chain(letters.keys().filter_map(|subject| subject.split('.').nth(2)));
+        Ok(services.filter(|service| is_word(service)).map(str::to_owned).collect())
     }
 
     /// Lists the nodes that are not running but still have consumers, replays or parked messages.

@@ -12,7 +12,9 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::{
-    base::subjects::NodeSubjects, connection::request::RequestInbox, jetstream::stream_reader::StreamReader,
+    base::subjects::{NodeSubjects, StreamSource},
+    connection::request::RequestInbox,
+    jetstream::stream_reader::StreamReader,
     publisher::StreamPublisher,
 };
 
@@ -77,15 +79,31 @@ pub(crate) async fn restore(
     Ok(true)
 }
 
-/// Deletes the parts of a message's payload, if it has any.
+/// Deletes the parts of a message's payload, unless a message other than the `erased` one still needs them to show its key.
 pub(crate) async fn erase(
     requests: &RequestInbox,
     names: &NodeSubjects,
     id: Uuid,
+    erased: (&str, u64),
     by: Instant,
 ) -> Result<(), TransportError> {
-    let (letters, subject, mut next) =
-        (StreamReader::new(requests, names.dead_stream()), subject(names, id), 1);
+    let (letters, subject) = (StreamReader::new(requests, names.dead_stream()), subject(names, id));
+    let Some(mut next) = letters.next(&subject, 1, by).await?.map(|part| part.sequence) else {
+        return Ok(());
+    };
+    let others =
+        [(names.dead_stream(), next), (names.parked_stream(), 1), (names.stream(StreamSource::Replays), 1)];
+    for (stream, mut next) in others {
+        let reader = StreamReader::new(requests, stream.clone());
+        while let Some(stored) = reader.next(">", next, by).await? {
+            if (&*stream, stored.sequence) != erased
+                && PayloadReference::read(&stored.message.payload, id).is_some()
+            {
+                return Ok(());
+            }
+            next = stored.sequence + 1;
+        }
+    }
     while let Some(part) = letters.next(&subject, next, by).await? {
         letters.delete(part.sequence, by).await?;
         next = part.sequence + 1;
@@ -97,8 +115,12 @@ impl PayloadReference {
     /// Returns the reference, if the payload is one.
     pub(crate) fn of(message: &Incoming) -> Option<Self> {
         let Payload::Bytes { bytes, .. } = &message.payload else { return None };
+        Self::read(bytes, message.envelope.id())
+    }
+
+    fn read(bytes: &[u8], id: Uuid) -> Option<Self> {
         let reference: Self = serde_json::from_slice(bytes.strip_prefix(MARKER)?).ok()?;
-        (reference.parts.len() <= PARTS_MAX && reference.id == message.envelope.id()).then_some(reference)
+        (reference.parts.len() <= PARTS_MAX && reference.id == id).then_some(reference)
     }
 }
 

@@ -8,7 +8,10 @@ use convoke_core::{
     },
 };
 use serde_json::{Value, json};
-use tokio::time::{Instant, timeout_at};
+use tokio::{
+    sync::Mutex,
+    time::{Instant, timeout_at},
+};
 
 use super::Transport;
 use crate::{
@@ -22,6 +25,9 @@ use crate::{
     },
     wire::{self, dead_letter_headers},
 };
+
+/// Held from the look at the start of the stream until the event is deleted, because each deletion can move that start.
+static ERASING_EVENT: Mutex<()> = Mutex::const_new(());
 
 impl StoredCopies for Transport {
     fn copies_after(
@@ -50,9 +56,11 @@ impl StoredCopies for Transport {
         by: Instant,
     ) -> BoxFuture<'a, Result<(), TransportError>> {
         Box::pin(async move {
-            large_payload::erase(&self.server.requests, self.names()?, message.envelope.id(), by).await?;
-            let (stream, _) = self.stream_of(place)?;
+            let ((stream, _), id) = (self.stream_of(place)?, message.envelope.id());
+            large_payload::erase(&self.server.requests, self.names()?, id, (&stream, number), by).await?;
+            let _turn;
             if let CopyPlace::Events(_) = place {
+                _turn = timeout_at(by, ERASING_EVENT.lock()).await.map_err(failed)?;
                 self.keep_start(&stream, number, by).await?;
             }
             // Without `no_erase`, the server overwrites the message in its file.

@@ -9,6 +9,7 @@ use tracing::info;
 use super::admin::{JobAdminError, JobAdminErrorKind};
 use crate::runtime::mediator::Mediator;
 use pass::ErasurePass;
+pub(super) use pass::Removing;
 
 /// An erasure searches again until it finds nothing, because handlers may still be writing.
 const PASSES_MAX: usize = 4;
@@ -30,10 +31,10 @@ pub struct Erasure {
 impl Erasure {
     /// The places that no erasure reaches.
     pub const NOT_REACHED: &[&str] = &[
-        "messages that mention the data under another key, or have no key",
+        "messages that mention the data under another key, or lack the key or the tenant",
         "stored replies, and the errors and step names of finished jobs, until their retention ends",
         "your own tables, the rows of projections, and views until their node restarts",
-        "what a running handler stores later, such as its dead letter; erase again after its last attempt",
+        "what a handler that already has the message stores later; erase again after its last attempt",
         "the kept history, dead letters and workflows of services that were not asked",
         "logs, traces and the nodes' recent runs",
         "backups, and free space in the files of NATS, Redis and the database, including write-ahead logs",
@@ -60,7 +61,7 @@ impl Mediator {
     /// Returns `Invalid` if the key is empty, or the app has tenants and this mediator has none. Returns `Forbidden` if
     /// it acts for a caller.
     pub async fn erase(&self, key: &str) -> Result<Erasure, JobAdminError> {
-        self.erasure(key, false).await
+        self.erasure(key, Removing::All).await
     }
 
     /// Returns what [`erase`](Self::erase) would remove, and changes nothing.
@@ -68,7 +69,7 @@ impl Mediator {
     /// # Errors
     /// The same as for `erase`.
     pub async fn preview_erasure(&self, key: &str) -> Result<Erasure, JobAdminError> {
-        self.erasure(key, true).await
+        self.erasure(key, Removing::Nothing).await
     }
 
     /// Erases for an operator, who names the tenant.
@@ -76,12 +77,12 @@ impl Mediator {
         &self,
         tenant: Option<&str>,
         key: &str,
-        is_preview: bool,
+        removing: Removing,
     ) -> Result<Erasure, JobAdminError> {
         let service = self.service();
         match (self.node.tenant_header.as_deref(), tenant) {
-            (Some(header), Some(tenant)) => self.with_header(header, tenant).erasure(key, is_preview).await,
-            (None, None) => self.erasure(key, is_preview).await,
+            (Some(header), Some(tenant)) => self.with_header(header, tenant).erasure(key, removing).await,
+            (None, None) => self.erasure(key, removing).await,
             (Some(_), None) => {
                 Err(invalid(format!("the service {service} has tenants: name one with --tenant")))
             }
@@ -91,7 +92,7 @@ impl Mediator {
         }
     }
 
-    async fn erasure(&self, key: &str, is_preview: bool) -> Result<Erasure, JobAdminError> {
+    async fn erasure(&self, key: &str, removing: Removing) -> Result<Erasure, JobAdminError> {
         if self.own_caller().is_some() {
             let text = "an erasure affects all callers, so a mediator that acts for one may not erase; use `without_caller`";
             return Err(JobAdminError::new(JobAdminErrorKind::Forbidden, text));
@@ -102,8 +103,8 @@ impl Mediator {
         }
         let mut erasure = Erasure::default();
         for left in (0..PASSES_MAX).rev() {
-            let pass = ErasurePass::run(self, tenant.as_deref(), key, is_preview).await;
-            let is_last = is_preview || pass.found.is_empty();
+            let pass = ErasurePass::run(self, tenant.as_deref(), key, removing).await;
+            let is_last = removing == Removing::Nothing || pass.found.is_empty();
             (erasure.problems, erasure.foreign) = (pass.problems, pass.foreign);
             for (place, count) in pass.found {
                 *erasure.found.entry(place).or_default() += count;
@@ -114,7 +115,7 @@ impl Mediator {
                 erasure.problems.insert("messages with the key keep arriving; stop their source".to_owned());
             }
         }
-        if !is_preview {
+        if removing == Removing::All {
             // The key may itself be personal data.
             info!(removed = ?erasure.found, complete = erasure.is_complete(), "a key was erased");
         }

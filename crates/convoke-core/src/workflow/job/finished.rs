@@ -6,9 +6,10 @@ use serde::{Deserialize, Serialize};
 use tracing::debug;
 use uuid::Uuid;
 
+use super::{UntypedJob, error::JobError};
 use crate::{
     BoxError,
-    backend::store::{Claim, ClaimHolder, ClaimKey, ClaimStatus, Claimed, StoredOutcome},
+    backend::store::{Claim, ClaimHolder, ClaimKey, ClaimStatus, Claimed, StoredOutcome, VersionedRecord},
     message::{caller::CALLER_HEADER, codec::fingerprint, envelope::Envelope},
     runtime::{context::Context, node::NodeInner},
     workflow::steps_record::StepsRecord,
@@ -35,6 +36,7 @@ pub(crate) struct FinishedWorkflow {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct FinishedStep {
     pub(crate) name: String,
+    pub(crate) state: String,
     pub(crate) at_unix_ms: Option<u64>,
     pub(crate) error: Option<String>,
 }
@@ -43,15 +45,7 @@ impl FinishedWorkflow {
     /// Returns `None` if the job has stored no step.
     pub(in crate::workflow) fn of(cx: &Context, record: &StepsRecord) -> Option<Self> {
         let (node, incoming) = (cx.node_inner(), cx.incoming()?);
-        let step = |name: &str, at_unix_ms, error| FinishedStep {
-            name: name.chars().take(NAME_CHARS_MAX).collect(),
-            at_unix_ms,
-            error,
-        };
-        let failed = record.errors().map(|(name, error)| step(name, None, Some(error)));
-        let mut steps: Vec<_> =
-            failed.chain(record.history().into_iter().map(|(name, at)| step(name, at, None))).collect();
-        steps.drain(..steps.len().saturating_sub(STEPS_MAX));
+        let steps = shown_steps(record);
         let (envelope, job) = (&incoming.envelope, node.claim_key(cx.name(), &incoming.envelope).key);
         let key = cx.endpoint().read(&incoming.payload, &node.config.limits).ok().and_then(|body| body.key());
         let keys = [Some(&job), key.as_ref().filter(|key| **key != job)].into_iter().flatten();
@@ -93,6 +87,30 @@ impl FinishedWorkflow {
         }
         envelope
     }
+}
+
+impl UntypedJob {
+    /// Like [`steps`](Self::steps), with failed steps and with how each one ended.
+    pub(crate) async fn shown_steps(&self) -> Result<Vec<FinishedStep>, JobError> {
+        let Some(message_id) = self.unfinished().await? else { return Ok(Vec::new()) };
+        let (identity, inbox) = (&self.node().identity, &self.node().stores.inbox);
+        let scope = StepsRecord::scope(&identity.namespace, &identity.service, &self.command, message_id);
+        Ok(shown_steps(&VersionedRecord::load(inbox, scope).await.map_err(JobError::of_store)?.value))
+    }
+}
+
+fn shown_steps(record: &StepsRecord) -> Vec<FinishedStep> {
+    let step = |name: &str, at_unix_ms, error: Option<String>| FinishedStep {
+        name: name.chars().take(NAME_CHARS_MAX).collect(),
+        state: if error.is_some() { "failed" } else { record.end_of(name) }.to_owned(),
+        at_unix_ms,
+        error,
+    };
+    let failed = record.errors().map(|(name, error)| step(name, None, Some(error)));
+    let mut steps: Vec<_> =
+        failed.chain(record.history().into_iter().map(|(name, at)| step(name, at, None))).collect();
+    steps.drain(..steps.len().saturating_sub(STEPS_MAX));
+    steps
 }
 
 impl NodeInner {

@@ -8,9 +8,11 @@ use crate::{
     database::{SqlDatabase, SqlValue},
 };
 
+/// The first condition repeats the expression of the index.
 static WITH_KEY: Statement = Statement::new(
     "SELECT epoch, sequence, stored_at, id, name, event FROM convoke_history
-    WHERE scope = $1 AND key = $2 AND (epoch, sequence) > ($3, $4) ORDER BY epoch, sequence LIMIT 64",
+    WHERE substr(key, 1, 200) = substr($2, 1, 200) AND key = $2 AND scope = $1 AND (epoch, sequence) > ($3, $4)
+    ORDER BY epoch, sequence LIMIT 64",
 );
 /// It follows the index of the positions, so that all pages together read the table once.
 static WITHOUT_KEY: Statement = Statement::new(

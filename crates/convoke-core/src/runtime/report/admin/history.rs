@@ -117,14 +117,19 @@ impl Mediator {
         .await)
     }
 
-    /// Like [`history_page`](Self::history_page), for a tool that asks services with and without tenants.
+    /// Like [`history_page`](Self::history_page), for an operator, who names the tenant.
     pub(super) async fn history_for(
         &self,
         tenant: Option<&str>,
         key: String,
         next: Option<&str>,
     ) -> Result<KeyHistory, JobAdminError> {
-        self.history_page(&tenant_key(tenant.filter(|_| self.node.tenant_header.is_some()), key), next).await
+        let text = match (&self.node.tenant_header, tenant) {
+            (None, Some(_)) => "the service has no tenants, so it would show the key of all of them",
+            (Some(_), None) => "the service has tenants: name one with --tenant",
+            _ => return self.history_page(&tenant_key(tenant, key), next).await,
+        };
+        Err(JobAdminError::new(JobAdminErrorKind::Invalid, text))
     }
 }
 

@@ -7,7 +7,7 @@ use tracing::info;
 use uuid::Uuid;
 
 use super::{JobAdmin, JobAdminError, JobAdminErrorKind, JobReport, KeyHistory, WorkflowPage};
-use crate::runtime::report::erasure::Erasure;
+use crate::runtime::report::erasure::{Erasure, Removing};
 use crate::runtime::report::pauses::HandlerPause;
 
 /// A request about jobs or pauses for one node. It travels as JSON.
@@ -65,7 +65,7 @@ pub enum JobRequest {
     History {
         /// The key of the messages.
         key: String,
-        /// The key's tenant. A service without tenants ignores it.
+        /// The key's tenant. A service without tenants rejects it.
         tenant: Option<String>,
         /// The `next` of the previous page.
         next: Option<String>,
@@ -87,6 +87,8 @@ pub enum JobRequest {
         tenant: Option<String>,
         /// If true, nothing is changed.
         preview: bool,
+        /// If true, the event stream keeps the events, so that other services can find their records by them.
+        keeps_events: bool,
     },
 }
 
@@ -191,8 +193,10 @@ impl JobAdmin {
             JobRequest::Resume { handler } => {
                 Ok(JobReply::Pauses(Vec::from_iter(self.mediator.pauses().resume(&handler).await?)))
             }
-            JobRequest::Erase { key, tenant, preview } => {
-                self.mediator.erase_for(tenant.as_deref(), &key, preview).await.map(JobReply::Erasure)
+            JobRequest::Erase { key, tenant, preview, keeps_events } => {
+                let removing = if keeps_events { Removing::AllButEvents } else { Removing::All };
+                let removing = if preview { Removing::Nothing } else { removing };
+                self.mediator.erase_for(tenant.as_deref(), &key, removing).await.map(JobReply::Erasure)
             }
             JobRequest::History { key, tenant, next } => self
                 .mediator

@@ -13,12 +13,12 @@ use crate::{
         store::{ClaimKey, StoreErrorKind},
         transport::{CopyPlace, Incoming, ParkingKey, Position, StoredCopy, Subscription, partition_of},
     },
-    message::MessageKind,
+    message::{MessageKind, envelope::Envelope},
     runtime::{
         dispatch::HandlerEndpoint, key_search::KeySearch, mediator::Mediator, node::NodeInner,
         projection::event_of, tenant::tenant_key,
     },
-    workflow::{AwaitedRecord, erase_job, erase_steps},
+    workflow::{AwaitedRecord, erase_in_groups, erase_job, erase_steps},
 };
 
 /// The most pages that one pass reads of one place.
@@ -27,14 +27,26 @@ const PAGES_MAX: usize = 10_000_000;
 const FOUND_MAX: usize = 10_000;
 const QUEUED: &str = "queued messages";
 const DELAYED: &str = "delayed jobs";
+const KEPT: &str = "kept history";
 const TOO_MANY: &str = "there are too many to search";
+const OF_TENANTS: &str =
+    "some belong to tenants, which this service does not keep apart; add `App::tenant` to it";
+
+/// What a pass removes.
+#[derive(Clone, Copy, PartialEq)]
+pub(in crate::runtime::report) enum Removing {
+    Nothing,
+    /// Other services still need the events to find their own records.
+    AllButEvents,
+    All,
+}
 
 pub(super) struct ErasurePass<'a> {
     mediator: &'a Mediator,
     node: &'a NodeInner,
     tenant: Option<&'a str>,
     key: &'a str,
-    is_preview: bool,
+    removing: Removing,
     /// The jobs that wait for an event of the key. Their own keys may differ.
     waiting: HashSet<ClaimKey>,
     result: Erasure,
@@ -46,10 +58,10 @@ impl<'a> ErasurePass<'a> {
         mediator: &'a Mediator,
         tenant: Option<&'a str>,
         key: &'a str,
-        is_preview: bool,
+        removing: Removing,
     ) -> Erasure {
         let (node, waiting, result) = (&*mediator.node, HashSet::new(), Erasure::default());
-        let mut pass = Self { mediator, node, tenant, key, is_preview, waiting, result };
+        let mut pass = Self { mediator, node, tenant, key, removing, waiting, result };
         pass.note("outbox", pass.outbox().await);
         let waiters = pass.find_waiting().await;
         pass.note("awaited events", waiters);
@@ -64,8 +76,9 @@ impl<'a> ErasurePass<'a> {
             let erased = pass.copies(label, place).await;
             pass.note(label, erased);
         }
+        let kept = pass.history().await;
+        pass.note(KEPT, kept);
         pass.note("awaited events", pass.awaited().await);
-        pass.note("kept history", pass.history().await);
         pass.result
     }
 
@@ -103,13 +116,17 @@ impl<'a> ErasurePass<'a> {
     }
 
     async fn awaited(&self) -> Result<u64, BoxError> {
+        // Without tenants, one record has the events and the waits of all of them.
+        if self.result.problems.iter().any(|problem| problem.ends_with(OF_TENANTS)) {
+            return Ok(0);
+        }
         let mut count = 0;
         for event in &self.node.awaited {
             let Some(record) = AwaitedRecord::find(self.node, self.tenant, event, self.key).await? else {
                 continue;
             };
             count += 1;
-            if !self.is_preview {
+            if self.removing != Removing::Nothing {
                 let jobs = record.commands()?;
                 for job in &jobs {
                     self.erase_records(job, None).await?;
@@ -148,7 +165,7 @@ impl<'a> ErasurePass<'a> {
                     }
                     StoredCopy::Other => continue,
                 };
-                if self.has_key(&search, place, &message) {
+                if self.has_key(&search, place, &message) && self.may_erase(label, &message.envelope) {
                     found.push((number, message, letter));
                 }
             }
@@ -158,7 +175,7 @@ impl<'a> ErasurePass<'a> {
         } else {
             self.note(label, decoded_all(&search));
         }
-        if self.is_preview {
+        if self.removing == Removing::Nothing {
             return Ok(found.len() as u64);
         }
         // Until it has caught up, a projection may hold one of these events in memory, and write it after the erasure.
@@ -168,6 +185,8 @@ impl<'a> ErasurePass<'a> {
         }
         for (number, message, letter) in found {
             match self.erase_records(&message, letter.as_ref()).await {
+                Ok(())
+                    if self.removing == Removing::AllButEvents && matches!(place, CopyPlace::Events(_)) => {}
                 Ok(()) => {
                     copies.erase(place, number, &message, self.deadline()).await?;
                     self.note(label, Ok(1));
@@ -184,21 +203,34 @@ impl<'a> ErasurePass<'a> {
             return self.waiting.contains(&self.node.claim_key(name, envelope))
                 || search.matches_job(name, Some(payload), envelope);
         }
-        let has_key = search.matches(name, payload, envelope);
         // Only the service that handles a job can remove its steps, and it finds them by this message.
         let is_handled = self.node.activity.handlers.iter().any(|handler| handler.info.name == &**name);
-        if has_key && !is_handled && matches!(place, CopyPlace::Queued | CopyPlace::Delayed) {
-            self.result.foreign.insert(name.to_string());
+        if !is_handled && matches!(place, CopyPlace::Queued | CopyPlace::Delayed) {
+            self.result
+                .foreign
+                .extend(search.matches_job(name, Some(payload), envelope).then(|| name.to_string()));
             return false;
         }
-        has_key
+        search.matches(name, payload, envelope)
     }
 
-    /// Ends the job of a command, or removes the steps of a failed event handler. Releases the key that a dead letter blocks.
+    /// A service without tenants would erase the key for all of them. It recognizes one by the caller, or by the usual header.
+    fn may_erase(&mut self, label: &str, envelope: &Envelope) -> bool {
+        let has_tenant = envelope.headers.get("tenant").is_some()
+            || matches!(envelope.caller(), Ok(Some(caller)) if caller.tenant().is_some());
+        let may_erase = self.node.tenant_header.is_some() || !has_tenant;
+        self.result.problems.extend((!may_erase).then(|| format!("{label}: {OF_TENANTS}")));
+        may_erase
+    }
+
+    /// Ends the job of a command, or the work of an event's handlers. Releases the key that a dead letter blocks.
     async fn erase_records(&self, message: &Incoming, letter: Option<&DeadLetter>) -> Result<(), BoxError> {
         if let Some(endpoint) = self.job_handler(&message.name) {
             erase_job(self.node, endpoint, message, self.key).await?;
-        } else if let Some(DeadLetter { handler, node, subscription, .. }) = letter {
+        } else {
+            erase_in_groups(self.node, message).await?;
+        }
+        if let Some(DeadLetter { handler, node, subscription, .. }) = letter {
             let owner = if *subscription == Subscription::Node {
                 format!("{handler}@{node}")
             } else {
@@ -216,14 +248,16 @@ impl<'a> ErasurePass<'a> {
         Ok(())
     }
 
-    /// A row has no key if its event was only projected, or could not be decoded when it was stored.
-    async fn history(&self) -> Result<u64, BoxError> {
+    /// A row has no key if its event was only projected, or could not be decoded when it was stored. Its key lacks the
+    /// tenant if it was stored before the app had tenants.
+    async fn history(&mut self) -> Result<u64, BoxError> {
         let store = self.node.stores.outbox.as_ref().and_then(|outbox| outbox.projections());
         let Some(store) = store else { return Ok(0) };
         let scope = format!("{}:{}", self.node.identity.namespace, self.node.identity.service);
         let (search, mut count) = (KeySearch::new(self.node, self.tenant, self.key), 0);
         let own = tenant_key(self.tenant, self.key.to_owned());
-        for key in [Some(&*own).filter(|key| !key.contains('\0')), None] {
+        let keys = [Some(&*own), self.tenant.map(|_| self.key)].into_iter().flatten();
+        for key in keys.filter(|key| !key.contains('\0')).map(Some).chain([None]) {
             let mut after = Position { epoch: LOCAL_EPOCH, sequence: 0 };
             for pages in 1.. {
                 let rows = match store.history_to_erase(&scope, key, after).await {
@@ -244,10 +278,12 @@ impl<'a> ErasurePass<'a> {
                 for row in rows.iter().filter(|row| row.name != BROKER_MARK) {
                     let Incoming { name, payload, envelope, .. } = event_of(row)?;
                     // The key `acme/17` without a tenant has the same column as acme's key `17`.
-                    let is_own = self.node.tenant_of(&envelope) == self.tenant;
-                    if is_own && (key.is_some() || search.matches(&name, &payload, &envelope)) {
+                    let is_own = key == Some(&*own) && self.node.tenant_of(&envelope) == self.tenant;
+                    if (is_own || search.matches(&name, &payload, &envelope))
+                        && self.may_erase(KEPT, &envelope)
+                    {
                         count += 1;
-                        if !self.is_preview {
+                        if self.removing != Removing::Nothing {
                             store.erase(&scope, row.id).await?;
                         }
                     }

@@ -5,12 +5,10 @@ use super::{FOUND_MAX, PageSearch, entry, page::HistoryEntry, unix_ms};
 use crate::{
     BoxError,
     message::{MessageKind, envelope::Envelope, payload::Payload},
-    runtime::tenant::tenant_key,
-    workflow::{JobState, is_wait_timer},
+    runtime::{key_search::KeySearch, tenant::tenant_key},
+    workflow::{AwaitedRecord, JobState, is_wait_timer},
 };
 
-/// The latest steps that are shown of a job that is not done.
-const STEPS_MAX: usize = 100;
 /// The jobs that are looked up concurrently.
 const LOOKUPS_MAX: usize = 16;
 
@@ -45,8 +43,17 @@ impl PageSearch<'_> {
         HistoryEntry { job: Some(job), ..entry(name, payload, envelope) }
     }
 
-    /// Adds the jobs that other sources have named. The first page also tries the key with each command.
+    /// Adds the jobs that other sources have named. The first page also has those that wait for the key, and tries the key with
+    /// each command.
     pub(super) async fn add_jobs(&self, is_first: bool) -> Result<(), BoxError> {
+        let KeySearch { node, tenant, key, .. } = self.search;
+        for event in node.awaited.iter().filter(|_| is_first) {
+            let Some(record) = AwaitedRecord::find(node, tenant, event, key).await? else { continue };
+            for job in record.commands()?.iter().filter(|job| self.mediator.viewer().sees(&job.envelope)) {
+                let entry = self.job_entry(&job.name, Some(&job.payload), &job.envelope);
+                self.page.lock().add([entry]);
+            }
+        }
         let (endpoints, mut jobs) = (&self.search.node.endpoints, self.jobs.lock().clone());
         if is_first {
             jobs.extend(endpoints.keys().map(|name| ((*name).to_owned(), self.search.key.to_owned())));
@@ -65,18 +72,15 @@ impl PageSearch<'_> {
 
     async fn add_job(&self, name: &str, key: &str) -> Result<(), BoxError> {
         let (handler, tenant) = (self.handler(name), self.search.tenant);
-        let step = |name: &str, at, error: Option<&str>| {
-            self.detail(
-                &format!("step {name}"),
-                if error.is_some() { "failed" } else { "finished" },
-                at,
-                error,
-            )
+        let step = |name: &str, state: &str, at, error: Option<&str>| {
+            self.detail(&format!("step {name}"), state, at, error)
         };
         let finished = self.search.node.finished_workflow(name, tenant, key).await?;
         if let Some(finished) = finished.filter(|one| self.mediator.viewer().sees(&one.envelope())) {
-            let steps =
-                finished.steps.iter().map(|one| step(&one.name, one.at_unix_ms, one.error.as_deref()));
+            let steps = finished
+                .steps
+                .iter()
+                .map(|one| step(&one.name, &one.state, one.at_unix_ms, one.error.as_deref()));
             let details = steps.chain([self.detail(handler, "done", None, None)]).collect();
             let at_unix_ms = finished.steps.iter().find_map(|step| step.at_unix_ms);
             let entry = entry(name, None, &finished.envelope());
@@ -86,8 +90,13 @@ impl PageSearch<'_> {
             return Ok(());
         }
         let job = self.mediator.jobs().job(name, &tenant_key(tenant, key.to_owned()))?;
+        let own_key = Some(self.mediator.own_key(key.to_owned()));
+        let is_shown =
+            key == self.search.key || self.page.lock().entries.iter().any(|entry| entry.job == own_key);
         let state = match job.state().await? {
             JobState::Unknown => return Ok(()),
+            // It is known only as the cause of an event, whose entry names it. It may have been sent.
+            JobState::Done(_) | JobState::DoneWithoutReply if !is_shown => return Ok(()),
             JobState::Running => self.detail(handler, "running", None, None),
             JobState::Retrying => self.detail(handler, "retrying", None, None),
             JobState::Waiting { event, until, .. } => {
@@ -97,15 +106,13 @@ impl PageSearch<'_> {
             JobState::Done(outcome) if outcome.rejected => self.detail(handler, "rejected", None, None),
             JobState::Done(_) | JobState::DoneWithoutReply => self.detail(handler, "done", None, None),
         };
-        let steps = job.steps().await?;
-        let at_unix_ms = steps.iter().find_map(|step| step.finished).map(unix_ms);
-        let steps = steps.iter().skip(steps.len().saturating_sub(STEPS_MAX));
-        let details =
-            steps.map(|one| step(&one.name, one.finished.map(unix_ms), None)).chain([state]).collect();
-        let job = Some(self.mediator.own_key(key.to_owned()));
+        let steps = job.shown_steps().await?;
+        let at_unix_ms = steps.iter().find_map(|step| step.at_unix_ms);
+        let steps = steps.iter().map(|one| step(&one.name, &one.state, one.at_unix_ms, one.error.as_deref()));
+        let details = steps.chain([state]).collect();
         self.page.lock().add([HistoryEntry {
             name: name.to_owned(),
-            job,
+            job: own_key,
             at_unix_ms,
             details,
             ..HistoryEntry::default()
