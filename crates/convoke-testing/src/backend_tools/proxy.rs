@@ -11,7 +11,9 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::sleep;
 
+mod counting;
 mod link;
+pub use counting::{CountingProxy, RoundTrip};
 use link::{LinkFault, LinkSwitch};
 
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
