@@ -41,17 +41,20 @@ pub(crate) async fn save<D: SqlDatabase>(
     record: &[u8],
     expected: Option<u64>,
 ) -> Result<Option<u64>, sqlx::Error> {
-    let (scope, record, retention) =
-        (SqlValue::Text(scope), SqlValue::Bytes(record), SqlValue::millis(RETENTION));
-    let saved = match expected.map(i64::try_from) {
-        None => connection.fetch(&CREATE, &[scope, record, retention]).await?,
-        Some(Ok(version)) => {
-            let values = [scope, record, retention, SqlValue::Number(version)];
-            connection.fetch(&REPLACE, &values).await?
-        }
-        Some(Err(_)) => return Ok(None), // no checkpoint has come so far
-    };
-    Ok(saved.first().map(|row| row.count(0)))
+    let (statement, values) = saving(scope, record, expected);
+    Ok(connection.fetch(statement, &values).await?.first().map(|row| row.count(0)))
+}
+
+/// The statement of [`save`] and its values. It returns the new version, or no row.
+pub(crate) fn saving<'a>(
+    scope: &'a str,
+    record: &'a [u8],
+    expected: Option<u64>,
+) -> (&'static Statement, Vec<SqlValue<'a>>) {
+    let mut values = vec![SqlValue::Text(scope), SqlValue::Bytes(record), SqlValue::millis(RETENTION)];
+    let Some(version) = expected else { return (&CREATE, values) };
+    values.push(SqlValue::Number(i64::try_from(version).unwrap_or(-1))); // no checkpoint has it
+    (&REPLACE, values)
 }
 
 pub(crate) fn check_size(record: &[u8]) -> Result<(), StoreError> {

@@ -7,8 +7,7 @@ use convoke_core::{
 
 use super::Stores;
 use crate::{
-    base::error::store_error,
-    database::{Durability, SqlDatabase, SqlValue, within},
+    database::{Durability, SqlDatabase, SqlValue},
     records::inbox,
 };
 
@@ -28,13 +27,9 @@ impl<D: SqlDatabase> InboxStore for Stores<D> {
     ) -> BoxFuture<'a, Result<u64, StoreError>> {
         Box::pin(async move {
             inbox::check_size(&record)?;
-            let mut transaction = self.inner.lanes.begin_writing(Durability::Synced).await?;
-            let saved = within::<D, _>(async {
-                let saved = inbox::save(&mut transaction, scope, &record, expected).await?;
-                transaction.commit().await.map(|()| saved)
-            });
-            let saved = saved.await;
-            transaction.noted(saved).map_err(store_error)?.ok_or_else(StoreError::conflict)
+            let (lanes, (statement, values)) = (&self.inner.lanes, inbox::saving(scope, &record, expected));
+            let saved = lanes.write_in(&lanes.transactions, Durability::Synced, statement, &values).await?;
+            saved.first().map(|row| row.count(0)).ok_or_else(StoreError::conflict)
         })
     }
 
