@@ -16,6 +16,10 @@ fn of_size<D: SqlDatabase>(size: u32) -> PoolOptions<D> {
 
 #[cfg(feature = "postgres")]
 pub(super) fn postgres(url: &str, size: u32) -> Result<(Pool<sqlx::Postgres>, ClientCheck), Error> {
+    use sqlx::Connection as _;
+
+    use crate::database::postgres::{CLOSE_IDLE_AFTER, TRUSTED_IDLE};
+
     crate::base::url::check_single_host(url)?;
     let options = url.parse().map_err(|_| {
         Error::refused(
@@ -24,8 +28,11 @@ pub(super) fn postgres(url: &str, size: u32) -> Result<(Pool<sqlx::Postgres>, Cl
         )
     })?;
     let client_check = ClientCheck::default();
-    let pool =
-        client_check.add_hooks(of_size(size)).idle_timeout(crate::database::postgres::CLOSE_IDLE_AFTER);
+    let pool = client_check.add_hooks(of_size(size)).idle_timeout(CLOSE_IDLE_AFTER);
+    // sqlx pings a connection when it returns to the pool, so a second ping soon after would only cost a round trip.
+    let pool = pool.test_before_acquire(false).before_acquire(|connection, metadata| {
+        Box::pin(async move { Ok(metadata.idle_for < TRUSTED_IDLE || connection.ping().await.is_ok()) })
+    });
     Ok((pool.connect_lazy_with(options), client_check))
 }
 

@@ -18,7 +18,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 const STATEMENTS_CACHED: usize = 100;
 
 /// A connection that was idle for so long is asked whether it still works before it is used.
-const TRUSTED_IDLE: Duration = Duration::from_secs(1);
+pub(crate) const TRUSTED_IDLE: Duration = Duration::from_secs(1);
 /// The longest time that a connection may take to show that it works.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
