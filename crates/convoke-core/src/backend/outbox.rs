@@ -86,6 +86,16 @@ pub trait OutboxStore: Send + Sync + 'static {
             async move { Ok(SplitCommit::from_one_slot(self.commit(outbox, commit).await?, commit.rows)) },
         )
     }
+    /// Returns the slots that may have waiting or quarantined rows. A sweep calls [`take`](Self::take) only for those.
+    ///
+    /// The default returns all slots. If your store wraps another one, forward this method too.
+    fn slots_to_sweep<'a>(
+        &'a self,
+        outbox: &'a RelaySettings,
+    ) -> BoxFuture<'a, Result<Vec<u16>, StoreError>> {
+        let _ = outbox;
+        Box::pin(std::future::ready(Ok((0..self.slots()).collect())))
+    }
     /// Takes a slot's lease if it is free or already held by this relay, and returns the slot's oldest rows.
     fn take<'a>(
         &'a self,

@@ -20,7 +20,7 @@ use crate::database::SqlDatabase;
 const LIGHT_CONNECTIONS: u32 = 3;
 /// The load is heavy once this many calls have waited almost without a break. A short burst stays below it.
 const WAITS_MAX: u32 = 256;
-/// The waits that a call cancels if it finds a free turn. The first calls of an outbox sweep cancel all 64 of the previous sweep.
+/// The waits that a call cancels if it finds a free turn. The first calls of a sweep of all 64 outbox slots cancel those of the last.
 const WAITS_CANCELLED: u32 = 32;
 /// The longest time that a call waits for the calls of other lanes, which may be blocked.
 const WAIT_MAX: Duration = Duration::from_millis(400);

@@ -21,6 +21,11 @@ const PROBLEM_BYTES_MAX: usize = 1000;
 
 static SLOT: Statement =
     Statement::new("SELECT waiting, set_aside FROM convoke_slots WHERE scope = $1 AND slot = $2");
+/// The slots that have waiting or quarantined rows, or deferred rows under the scope `$2`.
+static SLOTS_WITH_ROWS: Statement = Statement::new(
+    "SELECT slot FROM convoke_slots WHERE scope = $1 AND (waiting > 0 OR set_aside > 0)
+    UNION SELECT slot FROM convoke_outbox WHERE scope = $2",
+);
 /// The counts of [`SLOT`], and whether the slot has deferred rows under the scope `$3`.
 static SWEPT_SLOT: Statement = Statement::new(
     "SELECT coalesce(max(waiting), 0), coalesce(max(set_aside), 0),
@@ -77,6 +82,13 @@ pub(crate) struct OutboxSlots<D: SqlDatabase> {
 impl<D: SqlDatabase> OutboxSlots<D> {
     pub(crate) fn new(lanes: &Arc<Lanes<D>>) -> Self {
         Self { lanes: Arc::clone(lanes), settle_queue: BatchQueue::start(&lanes.statements, SETTLE_WAIT_MAX) }
+    }
+
+    pub(crate) async fn with_rows(&self, outbox: &RelaySettings) -> Result<Vec<u16>, StoreError> {
+        let deferred = deferred_scope(outbox);
+        let values = [SqlValue::Text(&outbox.scope), SqlValue::Text(&deferred)];
+        let found = self.lanes.read(&SLOTS_WITH_ROWS, &values).await?;
+        Ok(found.iter().filter_map(|row| u16::try_from(row.number(0)).ok()).collect())
     }
 
     pub(crate) async fn take(&self, outbox: &RelaySettings, slot: u16) -> Result<SlotState, StoreError> {

@@ -55,6 +55,13 @@ impl<D: SqlDatabase> OutboxStore for Stores<D> {
         Box::pin(self.inner.transactions.commit(outbox, commit, slots))
     }
 
+    fn slots_to_sweep<'a>(
+        &'a self,
+        outbox: &'a RelaySettings,
+    ) -> BoxFuture<'a, Result<Vec<u16>, StoreError>> {
+        Box::pin(self.inner.slots.with_rows(outbox))
+    }
+
     fn take<'a>(
         &'a self,
         outbox: &'a RelaySettings,

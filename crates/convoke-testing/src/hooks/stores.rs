@@ -121,6 +121,9 @@ impl<H: Hooks> OutboxStore for Hooked<dyn OutboxStore, H> {
     ) -> Call<'a, SplitCommit> {
         Box::pin(self.hooks.commit(&*self.inner, outbox, commit))
     }
+    fn slots_to_sweep<'a>(&'a self, outbox: &'a RelaySettings) -> Call<'a, Vec<u16>> {
+        Box::pin(self.hooks.store(lazy(move || self.inner.slots_to_sweep(outbox))))
+    }
     fn take<'a>(&'a self, outbox: &'a RelaySettings, slot: u16) -> Call<'a, SlotState> {
         Box::pin(self.hooks.store(lazy(move || self.inner.take(outbox, slot))))
     }

@@ -199,6 +199,12 @@ impl OutboxStore for OutsideStores {
             Ok(committed)
         }))
     }
+    fn slots_to_sweep<'a>(
+        &'a self,
+        outbox: &'a RelaySettings,
+    ) -> BoxFuture<'a, Result<Vec<u16>, StoreError>> {
+        Box::pin(self.life.call("take", self.outbox().slots_to_sweep(outbox)))
+    }
     fn take<'a>(
         &'a self,
         outbox: &'a RelaySettings,

@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::{HeldRows, OutboxRelay, RowsNotice};
 use crate::{
     backend::{
-        outbox::{RowBatch, RowResult, SlotLease, StagedRow},
+        outbox::{RowBatch, RowResult, SlotLease, SlotState, StagedRow},
         trace::MessageSpan,
         transport::{PARTITION_UNKEYED, TransportErrorKind, TransportHealth},
     },
@@ -44,7 +44,20 @@ impl OutboxRelay {
                 let _ = self.notices.send(notice).await; // it fails only when the node has stopped
             }
         };
-        stream::iter(0..self.store.slots()).for_each_concurrent(SWEEP_AT_ONCE, sweep_slot).await;
+        stream::iter(self.slots_to_sweep().await).for_each_concurrent(SWEEP_AT_ONCE, sweep_slot).await;
+    }
+
+    /// Returns the slots that may have rows, and notes that the others are empty.
+    async fn slots_to_sweep(&self) -> Vec<u16> {
+        let all = 0..self.store.slots();
+        let listed = self.store.slots_to_sweep(&self.outbox).await;
+        let listed =
+            listed.inspect_err(|error| debug!(%error, "failed to list the outbox's slots; reading each"));
+        let Ok(listed) = listed else { return all.collect() };
+        for slot in all.filter(|slot| !listed.contains(slot) && !self.active_drains.contains(*slot)) {
+            self.lags.note(slot, &SlotState::default());
+        }
+        listed
     }
 
     /// Returns `true` if other nodes have not had their turn since this one gave a slot back.
@@ -65,7 +78,7 @@ impl OutboxRelay {
 impl NodeShared {
     /// Publishes the rows of all slots that no other node holds, and waits for that.
     pub(super) async fn drain_all_slots(&self, relay: &OutboxRelay) {
-        let slots = stream::iter(0..relay.store.slots());
+        let slots = stream::iter(relay.slots_to_sweep().await);
         slots.for_each_concurrent(SWEEP_AT_ONCE, |slot| self.drain(relay, slot, None, None)).await;
     }
 
