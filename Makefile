@@ -119,11 +119,11 @@ soak: ## Run all tests in their long form, including those that `make test` leav
 	@$(MAKE) --no-print-directory compat-build
 	compat/test-migration.py --soak
 
-bench-quick: ## Measure beside raw clients, in a few minutes
+bench-quick: ## Measure beside raw clients, without the peers
 	scripts/get-servers.sh nats redis postgres
-	cargo run --release --locked -p convoke-benches -- quick
+	cargo run --release --locked -p convoke-benches -- quick --seconds 0.4
 
 bench: ## Measure everything beside all peers, and write benches/results
 	scripts/get-servers.sh nats redis postgres
 	scripts/get-peers.sh & cargo build --release --locked -p convoke-benches && wait $$!
-	cargo run --release --locked -p convoke-benches -- all --rounds 3 --goal-rounds 15 --seconds 0.4
+	cargo run --release --locked -p convoke-benches -- all --seconds 0.4 --into benches/results

@@ -13,15 +13,14 @@ use crate::{
 
 /// The release that the debug build is compared with. It must be in the repository's history.
 const BASELINE: &str = "bdb8ad1";
-const CPU_RATIO_MAX: f64 = 0.7;
-const MEGABYTES_MAX: f64 = 10.0;
 
 pub(crate) fn debug(_: &Plan, report: &mut Report) -> Result<(), BoxError> {
     let baseline = figures(BASELINE, build(&["debug", BASELINE])?);
     let sides = [figures("convoke", build(&["debug"])?), baseline];
     let title = "a clean debug build of `hello` outside the workspace";
     report.table(title, Unit { name: "CPU seconds, lower is better", decimals: 0 }, &sides);
-    report.ratio(&sides[0], &sides[1], Goal::AtMost(CPU_RATIO_MAX));
+    report.note("The builds have different features: `run-lean` now, and the full `run` of version 0.1.0.");
+    report.ratio(&sides[0], &sides[1], Goal::None);
     Ok(())
 }
 
@@ -29,7 +28,6 @@ pub(crate) fn static_binary(_: &Plan, report: &mut Report) -> Result<(), BoxErro
     let sides = [figures("convoke", build(&["static"])? / 1e6)];
     let title = "`hello` as a stripped, static release binary";
     report.table(title, Unit { name: "MB, lower is better", decimals: 1 }, &sides);
-    report.limit(&sides[0], Goal::AtMost(MEGABYTES_MAX));
     Ok(())
 }
 

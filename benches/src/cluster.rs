@@ -28,21 +28,39 @@ use peers::Etcd;
 const NODES: usize = 3;
 /// Bytes of each value.
 const VALUE_BYTES: usize = 256;
-const CALLERS: [usize; 3] = [1, 8, GOAL_CALLERS];
 /// The number of callers that the goals are about.
 const GOAL_CALLERS: usize = 100;
 /// How long the nodes may take to find a leader.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 const WARM_UP: Duration = Duration::from_millis(200);
 
+type Operation = (&'static str, &'static str, f64);
+
 /// What is asked of the stores: the word for it, what it is, and what is to be reached beside etcd, in the process.
-const OPERATIONS: [(&str, &str, f64); 2] =
+const OPERATIONS: [Operation; 2] =
     [("put", "writes to", WRITES_RATIO_MIN), ("get", "linearizable reads of", READS_RATIO_MIN)];
 const WRITES_RATIO_MIN: f64 = 4.5;
 const READS_RATIO_MIN: f64 = 12.0;
 const HTTP_RATIO_MIN: f64 = 2.0;
 
-pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
+pub(crate) fn writes(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
+    run(plan, report, &OPERATIONS[..1], &[GOAL_CALLERS])
+}
+
+pub(crate) fn reads(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
+    run(plan, report, &OPERATIONS[1..], &[GOAL_CALLERS])
+}
+
+pub(crate) fn with_few_callers(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
+    run(plan, report, &OPERATIONS, &[1, 8])
+}
+
+fn run(
+    plan: &Plan,
+    report: &mut Report,
+    operations: &[Operation],
+    callers: &[usize],
+) -> Result<(), BoxError> {
     let store = RefCell::new(Nodes::start(|place| {
         let mut command = Command::new(env::current_exe()?);
         command.args(["store", "--preset", "default", "--addresses", place.addresses]);
@@ -52,8 +70,13 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
     let etcd = Etcd::start()?.map(RefCell::new);
     let mut no_store = Program::start(Command::new(env::current_exe()?).arg("no-store"))?;
     let no_store_at = no_store.ask("where", Duration::ZERO)?;
-    for (operation, words, goal) in OPERATIONS {
-        for callers in CALLERS {
+    // Reads need stores that are not empty.
+    store.borrow_mut().measure("put", GOAL_CALLERS, WARM_UP)?;
+    if let Some(etcd) = &etcd {
+        etcd.borrow_mut().measure("put", GOAL_CALLERS, WARM_UP)?;
+    }
+    for &(operation, words, goal) in operations {
+        for &callers in callers {
             let mut sides = vec![
                 Side::new("Convoke in the leader's process, synced", |time| {
                     store.borrow_mut().measure(operation, callers, time)

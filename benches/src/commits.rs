@@ -2,7 +2,9 @@
 //! on the in-process bus, so that the database is what is measured.
 
 mod bare;
+mod by_hand;
 mod orders;
+pub(crate) mod relayed;
 
 use convoke_testing::servers::{PostgresServer, RedisServer};
 
@@ -19,8 +21,6 @@ use crate::{
 
 /// Commands, or transactions, at a time.
 const IN_FLIGHT: usize = 64;
-/// The share of a bare transaction's throughput that Postgres keeps at least. ADR 23 says where the rest goes.
-const POSTGRES_RATIO_MIN: f64 = 0.7;
 /// SQLite makes up for its additional statements by committing several handlers together.
 const SQLITE_RATIO_MIN: f64 = 1.0;
 /// Connections to Postgres for the transactions of handlers, and for the bare ones.
@@ -48,10 +48,12 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
         Side::new("bare transaction, sqlite", |time| measure(&place, &bare_sqlite, time)),
         Side::new("convoke, redis", |time| measure(&place, &on_redis, time)),
     ];
-    let sides = rounds::run(plan, sides)?;
+    let sides = rounds::run(&plan.with_goal_rounds(), sides)?;
     let title = format!("idempotent commands with a row and an event, {IN_FLIGHT} in flight");
     report.table(&title, Unit { name: "commands/s, higher is better", decimals: 0 }, &sides);
-    report.ratio(&sides[0], &sides[1], Goal::AtLeast(POSTGRES_RATIO_MIN));
+    report.note("The bare transaction inserts three rows, with no key check, expiry or relay. Convoke runs without NATS, \
+         an event key or a caller's key, which saves it a disk sync.");
+    report.ratio(&sides[0], &sides[1], Goal::None);
     report.ratio(&sides[2], &sides[4], Goal::None);
     report.ratio(&sides[3], &sides[4], Goal::AtLeast(SQLITE_RATIO_MIN));
     Ok(())

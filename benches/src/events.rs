@@ -41,8 +41,8 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The share of the events of raw consumers that is left at least, and that with an inbox on the server.
 const RATIO_MIN: f64 = 0.85;
 const INBOX_RATIO_MIN: f64 = 0.75;
-/// The share that is left to a group.
-const GROUP_RATIO_MIN: f64 = 0.8;
+/// The share of the same claims by hand that a group reaches at least.
+const GROUP_RATIO_MIN: f64 = 0.75;
 const UNIT: Unit = Unit { name: "events/s until the last one is handled, higher is better", decimals: 0 };
 
 /// Who gets an event.
@@ -51,6 +51,8 @@ enum Audience {
     EachNode,
     /// One node of the three.
     Group,
+    /// The node that has the event's key.
+    GroupByKey,
 }
 
 impl Audience {
@@ -59,7 +61,7 @@ impl Audience {
         let mut handled = now.iter().zip(before).map(|(now, before)| now - before);
         match self {
             Self::EachNode => handled.all(|handled| handled >= events),
-            Self::Group => handled.sum::<u64>() >= events,
+            Self::Group | Self::GroupByKey => handled.sum::<u64>() >= events,
         }
     }
 
@@ -67,7 +69,7 @@ impl Audience {
     fn consumer(self, node: usize) -> String {
         match self {
             Self::EachNode => format!("n{node}"),
-            Self::Group => "three".to_owned(),
+            Self::Group | Self::GroupByKey => "three".to_owned(),
         }
     }
 
@@ -112,7 +114,7 @@ pub(crate) fn to_each_node(plan: &Plan, report: &mut Report) -> Result<(), BoxEr
     let figures = rounds::run(&plan.with_goal_rounds(), sides)?;
     report.table("events to three nodes over JetStream", UNIT, &figures);
     report.ratio(&figures[0], &figures[2], Goal::AtLeast(RATIO_MIN));
-    report.by_hand(&figures[0], &figures[3]);
+    report.ratio(&figures[0], &figures[3], Goal::None);
     report.ratio(&figures[1], &figures[2], Goal::AtLeast(INBOX_RATIO_MIN));
     Ok(())
 }
@@ -126,8 +128,25 @@ pub(crate) fn to_a_group(plan: &Plan, report: &mut Report) -> Result<(), BoxErro
     sides.extend(others(&server.url(), audience)?);
     let figures = rounds::run(plan, sides)?;
     report.table("events to a group of three nodes over JetStream", UNIT, &figures);
+    report.note(
+        "Only Convoke and the claims by hand record events. The events have no key, so no order is kept.",
+    );
+    figures[1..3].iter().for_each(|theirs| report.ratio(&figures[0], theirs, Goal::None));
+    Ok(())
+}
+
+/// To one of three nodes, which divide the keys among them.
+pub(crate) fn to_a_group_by_key(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
+    let place = NodeRuntime::new(Flavor::MultiThread)?;
+    let server = place.run(NatsServer::start())?;
+    let ours = ours::Nodes::start(&server.url(), Audience::GroupByKey, Inbox::OnServer)?;
+    let mut sides = vec![Side::new("Convoke", |time| ours.measure(time))];
+    sides.extend(raw_sides(&server.url(), Audience::Group, [Form::Recorded(Design::Claims)])?);
+    let figures = rounds::run(&plan.with_goal_rounds(), sides)?;
+    report.table("keyed events to a group of three nodes over JetStream", UNIT, &figures);
+    report
+        .note("Both write two records per event to a NATS bucket. Only Convoke keeps the order of each key.");
     report.ratio(&figures[0], &figures[1], Goal::AtLeast(GROUP_RATIO_MIN));
-    report.by_hand(&figures[0], &figures[2]);
     Ok(())
 }
 
@@ -159,7 +178,7 @@ fn raw_sides(
 fn others(url: &str, audience: Audience) -> Result<Vec<Side<'static>>, BoxError> {
     let by_hand = match audience {
         Audience::EachNode => Form::ByHand,
-        Audience::Group => Form::Recorded(Design::Claims),
+        Audience::Group | Audience::GroupByKey => Form::Recorded(Design::Claims),
     };
     let mut sides = raw_sides(url, audience, [Form::WithIds, by_hand, Form::Bare])?;
     if let Some(mut ruststream) = ruststream::Nodes::start(url, audience)? {

@@ -93,7 +93,7 @@ impl Scene {
                 Ok(Sample::new(took.as_secs_f64() * 1e6 / names as f64))
             })
         });
-        let figures = rounds::run(plan, starts.collect())?;
+        let figures = rounds::run(&plan.with_goal_rounds(), starts.collect())?;
         let unit = Unit { name: "us until all are served, for each name, lower is better", decimals: 0 };
         compare(report, "start of a node, by the commands that it serves", unit, &figures);
         let (mut nodes, mut sides) = (Vec::new(), Vec::new());
@@ -104,7 +104,7 @@ impl Scene {
             let load = load(64, TEXT_BYTES);
             sides.push(Side::new(names.to_string(), move |time| self.measure(&calls, Load { time, ..load })));
         }
-        let figures = rounds::run(plan, sides)?;
+        let figures = rounds::run(&plan.with_goal_rounds(), sides)?;
         compare(report, "calls, by the commands that the answering node serves", CPU_OF_A_CALL, &figures);
         Ok(())
     }
@@ -123,7 +123,7 @@ impl Scene {
         let figures = rounds::run(&plan.with_goal_rounds(), sides.into())?;
         compare(report, "calls, by how many are in flight", CPU_OF_A_CALL, &figures);
         let sides = TEXTS.map(|bytes| side(bytes, load(16, bytes), bytes as f64 / 1e3));
-        let figures = rounds::run(plan, sides.into())?;
+        let figures = rounds::run(&plan.with_goal_rounds(), sides.into())?;
         let unit = Unit { name: "us of CPU for each KB, lower is better", decimals: 2 };
         compare(report, "calls, by their bytes", unit, &figures);
         Ok(())

@@ -68,7 +68,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
         let goal = if store[0].name.ends_with("NATS") { NATS_RATIO_MIN } else { RATIO_MIN };
         report.ratio(&store[0], &store[1], Goal::AtLeast(goal));
         if let Some(by_hand) = store.get(2) {
-            report.by_hand(&store[0], by_hand);
+            report.ratio(&store[0], by_hand, Goal::None);
         }
     }
     Ok(())

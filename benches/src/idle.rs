@@ -33,8 +33,9 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
     let server = office.run(NatsServer::start())?;
     let names = || contenders.iter().map(|contender| Figures::new(&contender.name)).collect::<Vec<_>>();
     let [mut starts, mut cpu, mut memory] = [names(), names(), names()];
-    for round in 0..plan.rounds {
-        for place in in_turn(round, contenders.len()) {
+    for round in 0..plan.with_goal_rounds().rounds {
+        // The goals are about Convoke alone, which is the first contender.
+        for place in in_turn(round, if round < plan.rounds { contenders.len() } else { 1 }) {
             let begun = Instant::now();
             let node = match contenders[place].start(Role::Respond, &server.url()) {
                 Err(error) if contenders[place].is_peer => {

@@ -78,7 +78,7 @@ pub(crate) fn state(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
         Side::new("state", |time| place.run(latency(node.mediator(), time, state))),
         Side::new("a repeated send", |time| place.run(latency(node.mediator(), time, send))),
     ];
-    let sides = rounds::run(plan, sides)?;
+    let sides = rounds::run(&plan.with_goal_rounds(), sides)?;
     report.table("the stored reply of a job", MICROSECONDS, &sides);
     report.ratio(&sides[0], &sides[1], Goal::AtMost(STATE_RATIO_MAX));
     Ok(())
@@ -101,7 +101,7 @@ pub(crate) fn listing(plan: &Plan, report: &mut Report) -> Result<(), BoxError> 
         Side::new(name(counts[0]), |time| place.run(latency(many.mediator(), time, first_page))),
         Side::new(name(counts[1]), |time| place.run(latency(few.mediator(), time, first_page))),
     ];
-    let sides = rounds::run(plan, sides)?;
+    let sides = rounds::run(&plan.with_goal_rounds(), sides)?;
     report.table("the first page of waiting workflows", MICROSECONDS, &sides);
     report.ratio(&sides[0], &sides[1], Goal::AtMost(LISTING_RATIO_MAX));
     Ok(())

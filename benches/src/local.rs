@@ -26,8 +26,6 @@ use ours::Add;
 const SEND_MAX: f64 = 0.76;
 /// What a second thread that sends at the same time may cost the first one.
 const SECOND_THREAD_MAX: f64 = 1.35;
-/// The most that an event to three handlers may cost, as a multiple of catga-core's time.
-const PUBLISH_MAX: f64 = 5.0;
 /// Calls between two looks at the clock.
 const BATCH: u64 = 10_000;
 const UNIT: Unit = Unit { name: "ns of CPU per call, lower is better", decimals: 1 };
@@ -56,7 +54,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
         let catga = catga("0", threads).map(|measure| Side::peer(name("catga-core 0.2.0"), measure));
         [convoke, direct].into_iter().chain(catga)
     });
-    let figures = rounds::run(plan, sides.collect())?;
+    let figures = rounds::run(&plan.with_goal_rounds(), sides.collect())?;
     report.table("send within the process", UNIT, &figures);
     let (one, two) = figures.split_at(figures.len() / 2);
     if let Some(catga) = one.get(2) {
@@ -105,7 +103,8 @@ pub(crate) fn publish(plan: &Plan, report: &mut Report) -> Result<(), BoxError> 
     let figures = rounds::run(plan, sides)?;
     let unit = Unit { name: "ns of CPU per event, lower is better", decimals: 0 };
     report.table("publish to three handlers within the process", unit, &figures);
-    figures[1..].iter().for_each(|theirs| report.ratio(&figures[0], theirs, Goal::AtMost(PUBLISH_MAX)));
+    report.note("catga-core only calls three functions. Convoke also queues and records the event.");
+    figures[1..].iter().for_each(|theirs| report.ratio(&figures[0], theirs, Goal::None));
     Ok(())
 }
 

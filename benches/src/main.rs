@@ -14,6 +14,7 @@ mod local;
 mod message;
 mod node_runtime;
 mod outbox;
+mod page;
 mod peers;
 mod plot;
 mod postgres_peers;
@@ -26,14 +27,16 @@ mod rounds;
 mod steps;
 
 use std::{
+    env, fs,
     path::{Path, PathBuf},
-    process::ExitCode,
-    time::{Duration, Instant},
+    process::{Command, ExitCode},
+    time::Duration,
 };
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use tracing_subscriber::filter::LevelFilter;
 
+use page::Page;
 use report::Report;
 use requests::own::Library;
 
@@ -46,18 +49,19 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 struct Cli {
     #[command(subcommand)]
     bench: Bench,
+    /// Merges each table into the results page in this folder as soon as it is measured.
+    #[arg(long, global = true)]
+    into: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]
 enum Bench {
-    /// Everything, beside all peers; writes the page of results and its plots.
-    All {
-        #[command(flatten)]
-        plan: Plan,
-        /// Where the page goes.
-        #[arg(long, default_value = "benches/results")]
-        into: PathBuf,
-    },
+    /// Everything, beside all peers. With `--into`, it starts a new results page.
+    All(Plan),
+    /// The workloads that lead the results page.
+    Headlines(Plan),
+    /// The other workloads that have a goal, shortest first.
+    Goals(Plan),
     /// Beside raw clients, in a few minutes.
     Quick(Plan),
     /// Request and reply over NATS, beside async-nats.
@@ -72,7 +76,7 @@ enum Bench {
     Growth(Plan),
     /// What a node takes that has nothing to do.
     Idle(Plan),
-    /// Idempotent commands with a row and an event on Postgres, SQLite and Redis, beside a bare transaction.
+    /// Idempotent commands with a row and an event on Postgres, SQLite and Redis, beside hand-written code and a bare transaction.
     Commits(Plan),
     /// Idempotent commands on Redis, NATS, Postgres and SQLite, beside the same two steps by themselves.
     Idempotent(Plan),
@@ -165,11 +169,11 @@ impl JobBench {
 #[derive(Debug, Clone, Copy, Args)]
 struct Plan {
     /// Rounds; in each, every side is measured once.
-    #[arg(long, default_value_t = 11, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Rounds where a few percent decide about a goal. Default: as many as `--rounds`.
-    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
-    goal_rounds: Option<u32>,
+    /// Rounds of a table with a goal or a headline, if that is more than `--rounds`.
+    #[arg(long, default_value_t = 15)]
+    goal_rounds: u32,
     /// Seconds per side and round.
     #[arg(long, default_value_t = 0.8, value_parser = seconds)]
     seconds: f64,
@@ -185,9 +189,9 @@ struct Plan {
 }
 
 impl Plan {
-    /// The plan of a table in which a few percent decide about a goal.
+    /// The plan of a table with a goal or a headline.
     fn with_goal_rounds(&self) -> Self {
-        Self { rounds: self.goal_rounds.unwrap_or(self.rounds), ..*self }
+        Self { rounds: self.goal_rounds.max(self.rounds), ..*self }
     }
 
     fn time(&self) -> Duration {
@@ -206,7 +210,7 @@ fn seconds(text: &str) -> Result<f64, String> {
 type Measure = fn(&Plan, &mut Report) -> Result<(), BoxError>;
 
 fn main() -> ExitCode {
-    let bench = Cli::parse().bench;
+    let Cli { bench, into } = Cli::parse();
     // A node that warns while it is measured is not measured at its work. Members of a cluster warn of each one that is not there.
     let is_member = matches!(bench, Bench::Member(_) | Bench::Store(_));
     let level = if is_member { LevelFilter::ERROR } else { LevelFilter::WARN };
@@ -214,18 +218,28 @@ fn main() -> ExitCode {
     if !matches!(&bench, Bench::Side(part) if part.is_of(Library::ConvokeObserved)) {
         tracing_subscriber::fmt().with_max_level(level).with_writer(std::io::stderr).init();
     }
+    let (into, is_all) = (into.as_deref(), matches!(bench, Bench::All(_)));
+    let measured = |plan: &Plan, benches: &[Measure]| {
+        let page = into.filter(|_| !is_all).map(Page::read).transpose()?;
+        measure_each(plan, benches, into, page.unwrap_or_default())
+    };
     let outcome = match bench {
-        Bench::All { plan, into } => all(&plan, &into),
+        Bench::All(plan) => measured(&plan, &[HEADLINES, GOALS, FIGURES].concat()),
+        Bench::Headlines(plan) => measured(&plan, HEADLINES),
+        Bench::Goals(plan) => measured(&plan, GOALS),
         Bench::Quick(plan) => measured(&plan, &[QUICK, &JobBench::measures(&[])].concat()),
         Bench::Requests(plan) => measured(&plan, &[requests::beside_async_nats]),
         Bench::Peers(plan) => measured(&plan, &[requests::beside_all, requests::open_loop]),
         Bench::Local(plan) => measured(&plan, &[local::run, local::with_behaviors, local::publish]),
-        Bench::Events(plan) => {
-            measured(&plan, &[events::to_each_node, events::to_a_group, events::group_designs])
-        }
+        Bench::Events(plan) => measured(
+            &plan,
+            &[events::to_each_node, events::to_a_group_by_key, events::to_a_group, events::group_designs],
+        ),
         Bench::Growth(plan) => measured(&plan, &[growth::run]),
         Bench::Idle(plan) => measured(&plan, &[idle::run]),
-        Bench::Commits(plan) => measured(&plan, &[commits::run]),
+        Bench::Commits(plan) => {
+            measured(&plan, &[commits::relayed::on_loopback, commits::relayed::behind_a_delay, commits::run])
+        }
         Bench::Idempotent(plan) => measured(&plan, &[idempotent::run]),
         Bench::Outbox(plan) => measured(&plan, &[outbox::run]),
         Bench::Steps(plan) => measured(&plan, &[steps::run]),
@@ -239,7 +253,9 @@ fn main() -> ExitCode {
         Bench::Builds(plan) => measured(&plan, &[builds::debug, builds::static_binary]),
         Bench::BacklogNode { url } => limits::backlog::run_node(url).map(|()| true),
         Bench::Telemetry(plan) => measured(&plan, &[requests::observed]),
-        Bench::Cluster(plan) => measured(&plan, &[cluster::run]),
+        Bench::Cluster(plan) => {
+            measured(&plan, &[cluster::writes, cluster::reads, cluster::with_few_callers])
+        }
         Bench::Store(place) => cluster::store::run(place).map(|()| true),
         Bench::NoStore => cluster::store::run_without_store().map(|()| true),
         Bench::StoreClient(client) => cluster::store::run_client(client).map(|()| true),
@@ -262,63 +278,87 @@ const QUICK: &[Measure] = &[
     requests::beside_async_nats,
     requests::observed,
     events::to_each_node,
-    events::to_a_group,
-    steps::run,
-    commits::run,
+    events::to_a_group_by_key,
+    commits::relayed::on_loopback,
+    commits::relayed::behind_a_delay,
     reads::fresh::run,
     reads::rebuild::run,
 ];
 
-const ALL: &[Measure] = &[
-    local::run,
-    local::with_behaviors,
-    local::publish,
-    requests::beside_async_nats,
-    requests::beside_all,
-    requests::open_loop,
-    requests::observed,
-    events::to_each_node,
-    events::to_a_group,
-    events::group_designs,
-    idempotent::run,
-    outbox::run,
+const HEADLINES: &[Measure] = &[
+    commits::relayed::on_loopback,
+    commits::relayed::behind_a_delay,
+    postgres_peers::jobs_without_nats,
+    postgres_peers::steps,
+    events::to_a_group_by_key,
     commits::run,
-    steps::run,
+    requests::beside_async_nats,
+    cluster::writes,
+];
+
+const GOALS: &[Measure] = &[
+    limits::rate::run,
+    jobs::state,
+    jobs::waiting::run,
+    outbox::run,
+    limits::tenants::run,
+    requests::observed,
     reads::fresh::run,
+    local::run,
+    events::to_each_node,
+    cluster::reads,
+    idempotent::run,
+    limits::backlog::run,
     reads::rebuild::run,
+    jobs::listing,
     reads::history::run,
-    cluster::run,
     idle::run,
     growth::run,
-    postgres_peers::jobs,
-    postgres_peers::steps,
-    postgres_peers::jobs_without_nats,
     limits::backlog::run_without_nats,
+    requests::beside_all,
+];
+
+/// The workloads without a goal.
+const FIGURES: &[Measure] = &[
+    local::with_behaviors,
+    local::publish,
+    requests::open_loop,
+    events::to_a_group,
+    events::group_designs,
+    idempotent::exclusive::run,
+    steps::run,
+    cluster::with_few_callers,
+    postgres_peers::jobs,
     builds::debug,
     builds::static_binary,
 ];
 
-/// Measures everything, and writes the page of results.
-fn all(plan: &Plan, into: &Path) -> Result<bool, BoxError> {
-    let (begun, mut report, mut missing) = (Instant::now(), Report::default(), String::new());
-    for bench in [ALL, &JobBench::measures(&[])].concat() {
-        if let Err(error) = bench(plan, &mut report) {
-            eprintln!("not measured: {error}");
-            missing += &format!("\n\nNot measured: {error}");
+/// Returns `false` if a benchmark failed, or if a goal was missed under `--strict`. The other benchmarks still run.
+fn measure_each(
+    plan: &Plan,
+    benches: &[Measure],
+    into: Option<&Path>,
+    mut page: Page,
+) -> Result<bool, BoxError> {
+    let arguments = env::args().skip(1).collect::<Vec<_>>().join(" ");
+    let (mut missed, mut failed) = (Vec::new(), Vec::new());
+    for bench in benches {
+        let mut report = Report::default();
+        failed.extend(bench(plan, &mut report).inspect_err(|error| eprintln!("not measured: {error}")).err());
+        missed.extend(report.missed());
+        if let Some(folder) = into {
+            let date = String::from_utf8(Command::new("date").args(["-u", "+%F"]).output()?.stdout)?;
+            let occasion = format!("{}, on {}", date.trim(), machine());
+            report.sections(&occasion, &arguments).into_iter().for_each(|section| page.merge(section));
+            fs::create_dir_all(folder)?;
+            report.write_plots(folder)?;
+            page.write(folder)?;
         }
     }
-    report.print_goals();
-    let about = format!(
-        "Made by `make bench`: {} rounds of {} s for each side, in turn, and {} for most goals; on {}, in {} minutes. Medians; [how to read them](../README.md).",
-        plan.rounds,
-        plan.seconds,
-        plan.with_goal_rounds().rounds,
-        machine(),
-        begun.elapsed().as_secs().div_ceil(60),
-    );
-    report.write(into, &(about + &missing))?;
-    println!("\nwritten to {}", into.display());
-    Ok(missing.is_empty() && (report.reached() || !plan.strict))
+    println!("\n{} goals missed, {} benchmarks failed", missed.len(), failed.len());
+    missed.iter().for_each(|goal| println!("  missed: {goal}"));
+    failed.iter().for_each(|error| println!("  failed: {error}"));
+    Ok(failed.is_empty() && (missed.is_empty() || !plan.strict))
 }
 
 /// The processors, as the system names them.
@@ -327,12 +367,4 @@ fn machine() -> String {
     let processors = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = processors.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
     format!("{cores} cores of {}", model.map_or("an unknown processor", |(_, name)| name))
-}
-
-/// Whether all goals were reached, or nobody insists on them.
-fn measured(plan: &Plan, benches: &[Measure]) -> Result<bool, BoxError> {
-    let mut report = Report::default();
-    benches.iter().try_for_each(|bench| bench(plan, &mut report))?;
-    report.print_goals();
-    Ok(report.reached() || !plan.strict)
 }

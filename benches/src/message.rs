@@ -17,6 +17,14 @@ pub(crate) struct Happened {
     pub(crate) text: String,
 }
 
+/// The same with a key.
+#[derive(Debug, Clone, Serialize, Deserialize, Event)]
+#[event(name = "bench.placed.v1", key = number)]
+pub(crate) struct Placed {
+    pub(crate) number: u32,
+    pub(crate) text: String,
+}
+
 impl From<Echo> for Happened {
     fn from(Echo { number, text }: Echo) -> Self {
         Self { number, text }

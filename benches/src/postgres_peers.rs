@@ -1,6 +1,6 @@
 //! Jobs next to apalis, and workflow steps next to DBOS, on Postgres. `benches/peers/README.md` compares their guarantees.
 
-use std::{process, time::Duration};
+use std::process;
 
 use convoke::{App, Command, Context, Mediator, Node, Outcome, State, handler, nats, sql::Database};
 use convoke_bench_driver::{
@@ -24,8 +24,6 @@ use crate::{
 const JOBS_IN_FLIGHT: usize = 256;
 const WORKFLOWS_IN_FLIGHT: usize = 64;
 const TEXT_BYTES: usize = 108;
-/// Each side opens its connections and prepares its statements before the first round.
-const WARM_UP: Duration = Duration::from_millis(500);
 
 /// Where Convoke keeps its jobs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,6 +90,7 @@ pub(crate) fn jobs(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
     let title =
         format!("jobs on Postgres, from enqueuing until the handler has run, {JOBS_IN_FLIGHT} in flight");
     report.table(&title, Unit { name: "jobs/s, higher is better", decimals: 0 }, &sides);
+    report.note("apalis syncs each job to disk. Convoke's queue is in NATS here, which by default does not.");
     sides[1..].iter().for_each(|peer| report.ratio(&sides[0], peer, Goal::None));
     Ok(())
 }
@@ -112,6 +111,9 @@ pub(crate) fn steps(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
     let title = format!("workflows of {STEPS} steps on Postgres, {WORKFLOWS_IN_FLIGHT} in flight");
     let name = "steps/s, higher is better; latency and CPU time are per workflow";
     report.table(&title, Unit { name, decimals: 0 }, &sides);
+    report.note(
+        "Both sync each step to disk. DBOS also syncs the workflow's input, which Convoke keeps in NATS.",
+    );
     sides[1..].iter().for_each(|peer| report.ratio(&sides[0], peer, Goal::None));
     Ok(())
 }
@@ -131,16 +133,14 @@ fn compare(
     let (producer, node) =
         place.run(Producer::start(nats.as_ref().map(NatsServer::url), postgres.url(), steps))?;
     let ours = |time| place.run(producer.clone().measure(load(time)));
-    ours(WARM_UP)?;
     let mut sides = vec![Side::new("convoke", ours)];
     if let Some(path) = peers::on_postgres() {
         let mut program =
             Program::start(process::Command::new(path).arg(peer).env("DATABASE_URL", postgres.url()))?;
         let processes = [program.id()];
-        program.drive("", load(WARM_UP), &processes)?;
         sides.push(Side::peer(peer, move |time| program.drive("", load(time), &processes)));
     }
-    let sides = rounds::run(plan, sides);
+    let sides = rounds::run(&plan.with_goal_rounds(), sides);
     place.run(async move {
         node.stop().await;
     });

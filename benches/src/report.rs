@@ -4,9 +4,13 @@ use std::{fmt::Write as _, fs, path::Path};
 
 use crate::{
     BoxError,
+    page::Section,
     plot::Plot,
     rounds::{Figures, Sample},
 };
+
+/// The last cell of a ratio that misses its goal.
+pub(crate) const MISSED: &str = "**no**";
 
 /// What the figures of a table are.
 #[derive(Debug, Clone, Copy)]
@@ -49,42 +53,46 @@ impl Goal {
     }
 }
 
-/// All tables and comparisons of a run. Whatever is compared belongs to the last table.
+/// The tables of a run. Ratios, notes and plots belong to the last table.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
-    /// The tables, as Markdown.
-    tables: String,
+    tables: Vec<Table>,
+}
+
+#[derive(Debug)]
+struct Table {
     title: String,
-    unit: Option<Unit>,
+    unit: Unit,
+    rounds: usize,
+    rows: Vec<[String; 7]>,
+    notes: String,
     comparisons: Vec<Comparison>,
     plots: Vec<Plot>,
 }
 
-/// A figure of Convoke with its goal, or its ratio to the figure of another side.
+/// The ratio of two sides, or a figure of one side that has a limit.
 #[derive(Debug)]
 struct Comparison {
-    what: String,
-    ours: String,
-    theirs: String,
-    value: f64,
+    name: String,
+    /// One for each round.
+    values: Vec<f64>,
     goal: Goal,
-    /// The ratio to a program that does the same steps by hand, where there is one.
-    by_hand: Option<f64>,
 }
 
 impl Comparison {
-    fn cells(&self) -> [String; 7] {
-        let met = self.goal.verdict(self.value).map_or("", |reached| if reached { "yes" } else { "**no**" });
-        let ratio = if self.theirs.is_empty() { String::new() } else { format!("{:.2}", self.value) };
-        let by_hand = self.by_hand.map(|ratio| format!("{ratio:.2}")).unwrap_or_default();
+    fn is_met(&self) -> Option<bool> {
+        self.goal.verdict(median(self.values.clone()))
+    }
+
+    fn cells(&self) -> [String; 6] {
+        let [least, most] = [f64::min, f64::max].map(|pick| fold(&self.values, pick));
         [
-            self.what.clone(),
-            self.ours.clone(),
-            self.theirs.clone(),
-            ratio,
+            self.name.clone(),
+            format!("{:.2}", median(self.values.clone())),
+            if self.values.len() > 1 { format!("{least:.2} to {most:.2}") } else { "-".to_owned() },
+            self.values.len().to_string(),
             self.goal.words(),
-            met.to_owned(),
-            by_hand,
+            self.is_met().map_or("", |is_met| if is_met { "yes" } else { MISSED }).to_owned(),
         ]
     }
 }
@@ -92,104 +100,103 @@ impl Comparison {
 impl Report {
     /// Adds the figures of each side over all rounds.
     pub(crate) fn table(&mut self, title: &str, unit: Unit, sides: &[Figures]) {
-        title.clone_into(&mut self.title);
-        self.unit = Some(unit);
         let head = ["", "median", "lowest", "highest", "p50 us", "p99 us", "CPU us/op"].map(str::to_owned);
         let rows: Vec<_> = std::iter::once(head)
             .chain(sides.iter().filter(|side| side.is_measured()).map(|side| row(side, unit)))
             .collect();
         println!("\n{title} [{}]", unit.name);
         print_aligned(&rows);
-        let _ = write!(self.tables, "\n### {title}\n\nFigures: {}.\n\n{}", unit.name, markdown(&rows));
+        self.tables.push(Table {
+            title: title.to_owned(),
+            unit,
+            rounds: sides.first().map_or(0, |side| side.samples.len()),
+            rows,
+            notes: String::new(),
+            comparisons: Vec::new(),
+            plots: Vec::new(),
+        });
     }
 
-    /// Compares two sides of the last table by the median of the ratios of all rounds: the machine is not equally fast in each.
+    /// Adds what a reader must know to compare the sides.
+    pub(crate) fn note(&mut self, note: &str) {
+        println!("  {note}");
+        let _ = write!(self.last().notes, "{note}\n\n");
+    }
+
+    /// Compares two sides by the median of the rounds' ratios, because the machine is not equally fast in each round.
     pub(crate) fn ratio(&mut self, ours: &Figures, theirs: &Figures, goal: Goal) {
         if !theirs.is_measured() {
             return;
         }
-        let value = print_ratio(ours, theirs, goal);
-        let their_figure = format!("{} ({})", self.figure(theirs.median()), theirs.name);
-        self.compare(ours, their_figure, value, goal);
-    }
-
-    /// Adds to the last comparison how Convoke stands beside the same steps by hand. That tells the cost of the steps from the cost
-    /// of the framework, and does not change whether the goal is met.
-    pub(crate) fn by_hand(&mut self, ours: &Figures, by_hand: &Figures) {
-        if let Some(last) = self.comparisons.last_mut() {
-            last.by_hand = Some(print_ratio(ours, by_hand, Goal::None));
+        let mut values: Vec<f64> =
+            ours.each().zip(theirs.each()).map(|(ours, theirs)| ours / theirs).collect();
+        if ours.samples.len() != theirs.samples.len() {
+            values = vec![ours.median() / theirs.median()]; // a peer failed in a round, so the rounds are no pairs
         }
+        self.compare(Comparison { name: format!("{} / {}", ours.name, theirs.name), values, goal });
     }
 
-    /// Holds the median of a side of the last table against a limit.
+    /// Compares the median of a side with a limit.
     pub(crate) fn limit(&mut self, ours: &Figures, goal: Goal) {
-        let value = ours.median();
-        println!("  {}{}", ours.name, said(value, goal));
-        self.compare(ours, String::new(), value, goal);
+        self.compare(Comparison { name: ours.name.clone(), values: ours.each().collect(), goal });
     }
 
-    /// Adds a plot.
     pub(crate) fn plot(&mut self, plot: Plot) {
-        self.plots.push(plot);
+        self.last().plots.push(plot);
     }
 
-    fn compare(&mut self, ours: &Figures, theirs: String, value: f64, goal: Goal) {
-        let what = format!("{}: {}", self.title, ours.name);
-        let ours = self.figure(ours.median());
-        self.comparisons.push(Comparison { what, ours, theirs, value, goal, by_hand: None });
+    fn compare(&mut self, comparison: Comparison) {
+        let [name, median, range, _, goal, _] = comparison.cells();
+        let verdict = comparison.is_met().map(|is_met| format!("   goal {goal}: {}", word(is_met)));
+        println!("  {name}: {median} ({range}){}", verdict.unwrap_or_default());
+        self.last().comparisons.push(comparison);
     }
 
-    fn figure(&self, value: f64) -> String {
-        self.unit.map_or_else(String::new, |unit| number(value, unit.decimals))
+    fn last(&mut self) -> &mut Table {
+        self.tables.last_mut().expect("a benchmark adds its table first")
     }
 
-    /// Whether every goal was reached.
-    pub(crate) fn reached(&self) -> bool {
-        self.comparisons.iter().all(|comparison| comparison.goal.verdict(comparison.value) != Some(false))
+    /// Returns a line for each goal that was missed.
+    pub(crate) fn missed(&self) -> Vec<String> {
+        let all = self.tables.iter().flat_map(|table| table.comparisons.iter().map(move |one| (table, one)));
+        let missed = all.filter(|(_, comparison)| comparison.is_met() == Some(false));
+        missed.map(|(table, comparison)| format!("{}: {}", table.title, comparison.name)).collect()
     }
 
-    /// Prints all figures that have a goal.
-    pub(crate) fn print_goals(&self) {
-        println!("\ngoals");
-        print_aligned(&self.goals());
-    }
-
-    /// Writes the page of results and its plots into a folder.
-    pub(crate) fn write(&self, folder: &Path, about: &str) -> Result<(), BoxError> {
-        fs::create_dir_all(folder)?;
-        for plot in &self.plots {
+    pub(crate) fn write_plots(&self, folder: &Path) -> Result<(), BoxError> {
+        for plot in self.tables.iter().flat_map(|table| &table.plots) {
             fs::write(folder.join(format!("{}.svg", plot.file)), plot.svg()?)?;
         }
-        fs::write(folder.join("README.md"), self.page(about))?;
         Ok(())
     }
 
-    /// What has a goal first, then all tables.
-    fn page(&self, about: &str) -> String {
-        let plots: String =
-            self.plots.iter().map(|plot| format!("![{}]({}.svg)\n\n", plot.title, plot.file)).collect();
-        let goals = markdown(&self.goals());
-        format!("# Results\n\n{about}\n\n## Goals\n\n{goals}\n{plots}## All figures\n{}", self.tables)
-    }
-
-    fn goals(&self) -> Vec<[String; 7]> {
-        let head = ["", "Convoke", "beside", "ratio", "goal", "met", "ratio to the same steps by hand"]
-            .map(str::to_owned);
-        let with_goal = self.comparisons.iter().filter(|comparison| !matches!(comparison.goal, Goal::None));
-        std::iter::once(head).chain(with_goal.map(Comparison::cells)).collect()
+    /// The tables for the results page. `occasion` is the date, a comma and the machine.
+    pub(crate) fn sections(&self, occasion: &str, arguments: &str) -> Vec<Section> {
+        self.tables.iter().map(|table| table.section(occasion, arguments)).collect()
     }
 }
 
-/// Prints the median of the rounds' ratios with the least and the greatest, and returns it.
-fn print_ratio(ours: &Figures, theirs: &Figures, goal: Goal) -> f64 {
-    let mut pairs: Vec<f64> = ours.each().zip(theirs.each()).map(|(ours, theirs)| ours / theirs).collect();
-    if ours.samples.len() != theirs.samples.len() {
-        pairs = vec![ours.median() / theirs.median()]; // a peer failed in a round, so what is left are no pairs
+impl Table {
+    fn section(&self, occasion: &str, arguments: &str) -> Section {
+        let rounds =
+            if self.rounds == 1 { "one round".to_owned() } else { format!("{} rounds", self.rounds) };
+        let mut text = format!(
+            "Measured on {occasion}, in {rounds}, by `convoke-benches {arguments}`. Figures: {}.\n\n{}{}",
+            self.unit.name,
+            self.notes,
+            markdown(&self.rows)
+        );
+        if !self.comparisons.is_empty() {
+            let head = ["", "median", "range", "rounds", "goal", "met"].map(str::to_owned);
+            let rows: Vec<_> =
+                std::iter::once(head).chain(self.comparisons.iter().map(Comparison::cells)).collect();
+            let _ = write!(text, "\n{}", markdown(&rows));
+        }
+        for plot in &self.plots {
+            let _ = write!(text, "\n![{}]({}.svg)\n", plot.title, plot.file);
+        }
+        Section { title: self.title.clone(), text }
     }
-    let (least, most) = (fold(&pairs, f64::min), fold(&pairs, f64::max));
-    let value = median(pairs);
-    println!("  {} / {}: {value:.3} ({least:.3} to {most:.3}){}", ours.name, theirs.name, said(value, goal));
-    value
 }
 
 fn row(side: &Figures, unit: Unit) -> [String; 7] {
@@ -208,11 +215,6 @@ fn row(side: &Figures, unit: Unit) -> [String; 7] {
         middle(|sample| sample.latency.map(|latency| latency.p99_us), 0),
         middle(|sample| sample.cpu_us, 2),
     ]
-}
-
-fn said(value: f64, goal: Goal) -> String {
-    let Some(reached) = goal.verdict(value) else { return String::new() };
-    format!("   goal {}: {}", goal.words(), word(reached))
 }
 
 pub(crate) fn word(reached: bool) -> &'static str {
@@ -315,14 +317,10 @@ mod tests {
         let mut report = Report::default();
         report.table("requests", Unit { name: "requests/s", decimals: 0 }, &[]);
         report.ratio(&ours, &theirs, Goal::AtLeast(0.5));
-        assert!(report.reached());
+        assert!(report.missed().is_empty());
         report.ratio(&ours, &theirs, Goal::AtLeast(0.95));
-        report.by_hand(&ours, &side("by hand", 40.0));
-        assert!(!report.reached());
-        let page = report.page("One run.");
-        assert!(
-            page.contains("| requests: convoke | 50 | 100 (raw) | 0.50 | at least 0.95 | **no** | 1.25 |"),
-            "{page}"
-        );
+        assert_eq!(report.missed(), ["requests: convoke / raw"]);
+        let text = report.sections("a day, on a machine", "requests").remove(0).text;
+        assert!(text.contains("| convoke / raw | 0.50 | - | 1 | at least 0.95 | **no** |"), "{text}");
     }
 }

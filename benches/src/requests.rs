@@ -22,6 +22,9 @@ use own::Library;
 /// Before each measurement.
 const WARM_UP: Duration = Duration::from_millis(100);
 
+/// The requests in flight at which Convoke is to match each framework.
+const GOAL_IN_FLIGHT: usize = 64;
+
 /// What is asked, and how often at a time.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Shape {
@@ -59,9 +62,10 @@ pub(crate) fn beside_async_nats(plan: &Plan, report: &mut Report) -> Result<(), 
     let tables = run(&plan.with_goal_rounds(), shape, &contenders)?;
     for ((figures, &in_flight), goal) in tables.iter().zip(shape.in_flight).zip(goals) {
         report.table(&format!("{}, beside the raw client", shape.words(in_flight)), unit(in_flight), figures);
-        if let [ours, raw, .., by_hand] = &figures[..] {
+        if let [ours, raw, one_thread, _, by_hand] = &figures[..] {
             report.ratio(ours, raw, goal);
-            report.by_hand(ours, by_hand);
+            report.ratio(ours, one_thread, Goal::None);
+            report.ratio(ours, by_hand, Goal::None);
         }
     }
     Ok(())
@@ -77,18 +81,23 @@ fn unit(in_flight: usize) -> Unit {
 
 /// Beside all that could be had, in all shapes.
 pub(crate) fn beside_all(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
-    const IN_FLIGHT: &[usize] = &[1, 16, 64, 256];
-    let mut contenders = own()?;
-    contenders.extend(Contender::peers());
-    let small = Shape { in_flight: IN_FLIGHT, ..Shape::SMALL };
-    let tables = run(plan, small, &contenders)?;
-    tell(report, small, &contenders, &tables, Goal::None);
-    plot(report, small, &tables);
-    let large = Shape { text_bytes: 4076, ..small };
-    tell(report, large, &contenders, &run(plan, large, &contenders)?, Goal::None);
-    let three = Shape { responders: 3, ..small };
-    contenders.retain(|contender| contender.shares_requests);
-    tell(report, three, &contenders, &run(plan, three, &contenders)?, Goal::None);
+    let small = Shape { in_flight: &[1, 16, GOAL_IN_FLIGHT, 256], ..Shape::SMALL };
+    let shapes = [small, Shape { text_bytes: 4076, ..small }, Shape { responders: 3, ..small }];
+    for (index, shape) in shapes.into_iter().enumerate() {
+        let mut contenders = own()?;
+        if index == 0 {
+            contenders.truncate(1); // the raw clients have their own tables for this shape
+        }
+        contenders.extend(Contender::peers());
+        contenders.retain(|contender| contender.shares_requests || shape.responders == 1);
+        let mut tables = run(plan, Shape { in_flight: &[1, 16, 256], ..shape }, &contenders)?;
+        let with_goal = Shape { in_flight: &[GOAL_IN_FLIGHT], ..shape };
+        tables.insert(2, run(&plan.with_goal_rounds(), with_goal, &contenders)?.remove(0));
+        tell(report, shape, &contenders, &tables);
+        if index == 0 {
+            plot(report, shape, &tables);
+        }
+    }
     Ok(())
 }
 
@@ -120,7 +129,7 @@ pub(crate) fn open_loop(plan: &Plan, report: &mut Report) -> Result<(), BoxError
             println!("\n{rate} a second are more than this machine takes: {error}");
             break;
         }
-        let title = format!("request and reply, begun at {rate} a second whatever became of those before");
+        let title = format!("request and reply, open loop, {rate} requests a second");
         report.table(&title, Unit { name: "p99 in us, lower is better", decimals: 0 }, &figures);
         report.ratio(&figures[0], &figures[1], Goal::None);
         for (line, figures) in lines.iter_mut().zip(&figures) {
@@ -138,7 +147,7 @@ pub(crate) fn open_loop(plan: &Plan, report: &mut Report) -> Result<(), BoxError
     }
     report.plot(Plot {
         file: "open-loop",
-        title: "What one in a hundred requests exceeds".to_owned(),
+        title: "99th percentile latency".to_owned(),
         x: "requests a second",
         y: "us",
         lines,
@@ -157,13 +166,9 @@ pub(crate) fn observed(plan: &Plan, report: &mut Report) -> Result<(), BoxError>
         )?,
         Contender::own("Convoke without an SDK", Library::Convoke, Flavor::MultiThread)?,
     ];
-    tell(
-        report,
-        shape,
-        &contenders,
-        &run(&plan.with_goal_rounds(), shape, &contenders)?,
-        Goal::AtLeast(0.97),
-    );
+    let figures = run(&plan.with_goal_rounds(), shape, &contenders)?.remove(0);
+    report.table(&format!("{}, with telemetry", shape.words(64)), unit(64), &figures);
+    report.ratio(&figures[0], &figures[1], Goal::AtLeast(0.97));
     Ok(())
 }
 
@@ -200,12 +205,11 @@ pub(crate) fn run(
     Ok(tables)
 }
 
-/// Adds a table for each number in flight, and compares Convoke, which is the first contender, to the second one.
-fn tell(report: &mut Report, shape: Shape, contenders: &[Contender], tables: &[Vec<Figures>], goal: Goal) {
+/// Adds a table for each number in flight, and compares Convoke, which is the first contender, with the frameworks.
+fn tell(report: &mut Report, shape: Shape, contenders: &[Contender], tables: &[Vec<Figures>]) {
     for (figures, &in_flight) in tables.iter().zip(shape.in_flight) {
         report.table(&shape.words(in_flight), unit(in_flight), figures);
-        report.ratio(&figures[0], &figures[1], goal);
-        if in_flight == 64 {
+        if in_flight == GOAL_IN_FLIGHT {
             let frameworks = figures.iter().zip(contenders).filter(|(_, contender)| contender.is_peer);
             frameworks.for_each(|(framework, _)| report.ratio(&figures[0], framework, Goal::AtLeast(1.0)));
         }
@@ -239,7 +243,7 @@ fn plot(report: &mut Report, shape: Shape, tables: &[Vec<Figures>]) {
     });
     report.plot(Plot {
         file: "latency",
-        title: "What one in a hundred requests exceeds".to_owned(),
+        title: "99th percentile latency".to_owned(),
         x: "requests in flight",
         y: "us",
         lines: lines(|figures, _| figures.p99_us()),

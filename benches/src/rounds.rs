@@ -94,12 +94,13 @@ impl Figures {
     }
 }
 
-/// Measures all sides in all rounds.
+/// Measures all sides in all rounds, after a round that only warms up connections, statements and caches.
 pub(crate) fn run(plan: &Plan, mut sides: Vec<Side<'_>>) -> Result<Vec<Figures>, BoxError> {
-    for round in 0..plan.rounds {
+    for round in 0..=plan.rounds {
         for place in in_turn(round, sides.len()) {
             let side = &mut sides[place];
             match (side.measure)(plan.time()) {
+                Ok(_) if round == 0 => {}
                 Ok(sample) => side.figures.samples.push(sample),
                 Err(error) if side.is_peer => println!("{} failed: {error}", side.figures.name),
                 Err(error) => return Err(error),

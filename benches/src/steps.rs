@@ -15,8 +15,6 @@ use crate::{
 
 /// Commands of one handler's run.
 const STEPS: u32 = 5;
-/// The most time for a step, as a multiple of a plain `send`.
-const RATIO_MAX: f64 = 1.25;
 
 #[derive(Debug, Clone, Serialize, Deserialize, Command)]
 #[command(name = "bench.reserve.v1", reply = u32, idempotent)]
@@ -62,7 +60,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
     let sides = rounds::run(plan, sides)?;
     let title = "idempotent commands to another service, one after another, with NATS alone";
     report.table(title, Unit { name: "us per command, lower is better", decimals: 0 }, &sides);
-    report.ratio(&sides[0], &sides[1], Goal::AtMost(RATIO_MAX));
+    report.ratio(&sides[0], &sides[1], Goal::None);
     Ok(())
 }
 

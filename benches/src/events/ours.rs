@@ -6,7 +6,7 @@ use convoke_bench_driver::Caller;
 use super::{Audience, Count, Counts, NODES, measure};
 use crate::{
     BoxError,
-    message::Happened,
+    message::{Happened, Placed},
     node_runtime::{Flavor, NodeRuntime},
     rounds::Sample,
 };
@@ -42,6 +42,12 @@ async fn for_a_group(event: Happened, State(count): State<Arc<Count>>) -> Handle
     Ok(())
 }
 
+#[handler(group = "three")]
+async fn for_a_group_by_key(Placed { number, text }: Placed, State(count): State<Arc<Count>>) -> Handled {
+    count.add(&Happened { number, text });
+    Ok(())
+}
+
 impl Nodes {
     pub(super) fn start(url: &str, audience: Audience, inbox: Inbox) -> Result<Self, BoxError> {
         let counts = Counts::default();
@@ -52,6 +58,7 @@ impl Nodes {
             let app = match audience {
                 Audience::EachNode => app.function(for_each_node),
                 Audience::Group => app.function(for_a_group),
+                Audience::GroupByKey => app.function(for_a_group_by_key),
             };
             let node = start(&place, url, inbox, app)?;
             nodes.push((place, node));
@@ -64,7 +71,13 @@ impl Nodes {
     }
 
     pub(super) fn measure(&self, time: Duration) -> Result<Sample, BoxError> {
-        measure(&self.publisher, &Publisher(self.mediator.clone()), &self.counts, self.audience, time)
+        measure(
+            &self.publisher,
+            &Publisher(self.mediator.clone(), self.audience),
+            &self.counts,
+            self.audience,
+            time,
+        )
     }
 }
 
@@ -84,11 +97,15 @@ fn start(place: &NodeRuntime, url: &str, inbox: Inbox, app: App) -> Result<Node,
 }
 
 #[derive(Clone)]
-struct Publisher(Mediator);
+struct Publisher(Mediator, Audience);
 
 impl Caller for Publisher {
     async fn call(&self, number: u32, text: String) -> Result<u32, BoxError> {
-        self.0.publish(Happened { number, text }).await?;
+        if self.1 == Audience::GroupByKey {
+            self.0.publish(Placed { number, text }).await?;
+        } else {
+            self.0.publish(Happened { number, text }).await?;
+        }
         Ok(number)
     }
 }

@@ -77,7 +77,7 @@ impl Scene {
             let (changes, count) = (Changes { mediator: client.mediator(), keys }, &count);
             Side::new(keys.to_string(), move |time| self.deliveries(&changes, count, 1, time))
         });
-        let figures = rounds::run(plan, sides.into())?;
+        let figures = rounds::run(&plan.with_goal_rounds(), sides.into())?;
         compare(report, "events in the order of their keys, by keys", CPU_OF_A_DELIVERY, &figures);
         Ok(())
     }
@@ -96,7 +96,7 @@ impl Scene {
             sides
                 .push(Side::new(size.to_string(), move |time| self.deliveries(&changes, &count, size, time)));
         }
-        let figures = rounds::run(plan, sides)?;
+        let figures = rounds::run(&plan.with_goal_rounds(), sides)?;
         compare(report, "events to each node, by nodes", CPU_OF_A_DELIVERY, &figures);
         Ok(())
     }
@@ -140,7 +140,7 @@ impl Scene {
                 Ok(Sample::new(took.as_secs_f64() * 1e6 / events as f64))
             })
         });
-        let figures = rounds::run(plan, sides.into())?;
+        let figures = rounds::run(&plan.with_goal_rounds(), sides.into())?;
         let unit = Unit { name: "us until it is ready, for each event, lower is better", decimals: 1 };
         compare(report, "start of a node with a view, by events in the stream", unit, &figures);
         Ok(())

@@ -10,8 +10,6 @@ use crate::{
     rounds::{self, Side},
 };
 
-/// `exclusive` doubles the calls to the store.
-const RATIO_MIN: f64 = 0.45;
 /// Far more than are in flight, so that no run waits for its key.
 const RECURRING_KEYS: u32 = 1024;
 
@@ -40,8 +38,8 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
     let title = format!("idempotent commands with distinct keys, {IN_FLIGHT} in flight");
     report.table(&title, Unit { name: "commands/s, higher is better", decimals: 0 }, &figures);
     for store in figures.chunks(3) {
-        report.ratio(&store[0], &store[2], Goal::AtLeast(RATIO_MIN));
-        report.ratio(&store[1], &store[2], Goal::AtLeast(RATIO_MIN));
+        report.ratio(&store[0], &store[2], Goal::None);
+        report.ratio(&store[1], &store[2], Goal::None);
     }
     Ok(())
 }

@@ -95,7 +95,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
         side("with its job record", &servers[0], |stores| stores)?,
         side("without", &servers[1], JobRecordsInMemory::around)?,
     ];
-    let sides = rounds::run(plan, sides)?;
+    let sides = rounds::run(&plan.with_goal_rounds(), sides)?;
     report.table("a workflow, from `enqueue` until it has waited and been woken", MICROSECONDS, &sides);
     report.ratio(&sides[0], &sides[1], Goal::AtMost(RATIO_MAX));
     Ok(())

@@ -109,7 +109,7 @@ fn compare(
     };
     let sides =
         vec![Side::new(&name, |time| latency(loaded, time)), Side::new("idle", |time| latency(idle, time))];
-    let sides = rounds::run(plan, sides)?;
+    let sides = rounds::run(&plan.with_goal_rounds(), sides)?;
     let title = format!("another command, from `enqueue` to the start of its handler{setup}");
     report.table(&title, Unit { name: "median us, lower is better", decimals: 0 }, &sides);
     report.ratio(&sides[0], &sides[1], Goal::AtMost(RATIO_MAX));

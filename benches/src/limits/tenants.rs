@@ -57,7 +57,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
             move |time| Ok(Sample::new(place.run(latency_us(quiet.clone(), started.clone(), time))?));
         sides.push(Side::new(*name, latency));
     }
-    let sides = rounds::run(plan, sides)?;
+    let sides = rounds::run(&plan.with_goal_rounds(), sides)?;
     let title = "a quiet tenant's job, from `enqueue` to the start of its handler";
     report.table(title, Unit { name: "median us, lower is better", decimals: 0 }, &sides);
     report.ratio(&sides[0], &sides[1], Goal::AtMost(RATIO_MAX));

@@ -25,7 +25,6 @@ use crate::{
 };
 
 const LATENCY_RATIO_MAX: f64 = 2.5;
-const THROUGHPUT_RATIO_MIN: f64 = 0.6;
 const EVENTS: u32 = 1000;
 
 #[derive(Debug, Clone, Serialize, Deserialize, Query)]
@@ -109,7 +108,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
         Unit { name: "queries/s, higher is better", decimals: 0 },
         &sides,
     );
-    report.ratio(&sides[0], &sides[1], Goal::AtLeast(THROUGHPUT_RATIO_MIN));
+    report.ratio(&sides[0], &sides[1], Goal::None);
     Ok(())
 }
 

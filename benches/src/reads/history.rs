@@ -39,7 +39,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
         Side::new("a full default stream", |length| place.run(first_pages(full.mediator(), length))),
         Side::new("10,000 events", |length| place.run(first_pages(few.mediator(), length))),
     ];
-    let sides = rounds::run(plan, sides)?;
+    let sides = rounds::run(&plan.with_goal_rounds(), sides)?;
     report.table(
         "the first page of a key's history",
         Unit { name: "ms, lower is better", decimals: 1 },

@@ -88,7 +88,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
         Side::new("a bare sqlx loop", |_| place.run(stream.clone().bare_loop())),
         Side::new("from the history", |_| place.run(history.clone().rebuild())),
     ];
-    let sides = rounds::run(plan, sides)?;
+    let sides = rounds::run(&plan.with_goal_rounds(), sides)?;
     let title = format!("a rebuild of {} events on Postgres", number(events.into(), 0));
     report.table(&title, Unit { name: "events/s, higher is better", decimals: 0 }, &sides);
     report.ratio(&sides[0], &sides[1], Goal::AtLeast(RATIO_MIN));
