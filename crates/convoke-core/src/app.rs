@@ -1,3 +1,4 @@
+mod batches;
 mod caller;
 mod check;
 mod groups;
@@ -78,6 +79,8 @@ pub struct App {
     state: StateMap,
     registry: Registry,
     wraps: Vec<Wrap>,
+    /// The types of the behaviours and layers that must see each message.
+    unbatched_wraps: Vec<&'static str>,
     carried: Vec<String>,
     caller_rules: crate::runtime::claim::request_mark::CallerRules,
     tenant_header: Option<String>,
@@ -120,6 +123,7 @@ impl App {
             state: StateMap::default(),
             registry: Registry::default(),
             wraps: Vec::new(),
+            unbatched_wraps: Vec::new(),
             carried: Vec::new(),
             caller_rules: crate::runtime::claim::request_mark::CallerRules::default(),
             tenant_header: None,
@@ -351,6 +355,7 @@ impl App {
     #[must_use]
     pub fn behavior<B: Behavior>(mut self, behavior: B) -> Self {
         self.wraps.push(behavior::wrap(behavior));
+        self.unbatched_wraps.extend((!B::ACCEPTS_BATCHES).then(std::any::type_name::<B>));
         self
     }
 
@@ -368,6 +373,7 @@ impl App {
         <L::Service as TowerService<Delivery>>::Future: Send,
     {
         self.wraps.push(tower_bridge::wrap(layer));
+        self.unbatched_wraps.push(std::any::type_name::<L>());
         self
     }
 

@@ -53,6 +53,7 @@ pub use message::{
 #[doc(hidden)]
 pub use old_names::*;
 pub use runtime::{
+    batch::BatchContext,
     context::Context,
     lifecycle::Node,
     mediator::Mediator,

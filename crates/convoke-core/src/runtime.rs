@@ -1,5 +1,6 @@
 //! A running node: it sends messages, runs handlers and commits their outcomes.
 pub(crate) mod about_message;
+pub(crate) mod batch;
 pub(crate) mod circuit;
 pub(crate) mod claim;
 pub(crate) mod claim_queues;

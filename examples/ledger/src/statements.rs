@@ -2,8 +2,11 @@
 //!
 //! To change the table, give it and the projection a new name. The new version is built next to the old one.
 use convoke::{
-    Context, Handled, Outcome, Rejection, State, handler,
-    sql::{AnyTx, Database, Migration, sqlx::query},
+    BatchContext, Context, Handled, Outcome, Rejection, State, handler,
+    sql::{
+        AnyTx, Database, Migration,
+        sqlx::{AssertSqlSafe, query},
+    },
 };
 
 use crate::messages::{Balance, Entry, EntryPage, EntryPosted, GetBalance, ListEntries};
@@ -20,12 +23,18 @@ pub(crate) const TABLE: Migration = Migration::new(
     )",
 );
 
-/// The row is committed with the projection's position, so each event is applied exactly once.
+/// The rows are committed with the projection's position, so each event is applied exactly once.
 #[handler(projection = "statements.v1")]
-pub async fn record(posted: EntryPosted, cx: &Context, mut tx: AnyTx) -> Handled {
-    let EntryPosted { account, entry: Entry { number, cents, balance } } = posted;
-    let insert = query("INSERT INTO statements_v1 VALUES ($1, $2, $3, $4, $5)");
-    tx.execute(insert.bind(cx.tenant()?).bind(account).bind(number).bind(cents).bind(balance)).await?;
+pub async fn record(posted: &[EntryPosted], cx: &BatchContext, mut tx: AnyTx) -> Handled {
+    // One statement for the whole batch. `$1` is the tenant, and each row has four more parameters.
+    let row = |at| format!("($1, ${at}, ${}, ${}, ${})", at + 1, at + 2, at + 3);
+    let rows = Vec::from_iter((0..posted.len()).map(|index| row(2 + 4 * index))).join(", ");
+    let mut insert =
+        query(AssertSqlSafe(format!("INSERT INTO statements_v1 VALUES {rows}"))).bind(cx.tenant()?);
+    for EntryPosted { account, entry } in posted {
+        insert = insert.bind(account).bind(entry.number).bind(entry.cents).bind(entry.balance);
+    }
+    tx.execute(insert).await?;
     Ok(())
 }
 

@@ -34,6 +34,7 @@ fn generate(args: TokenStream, function: &ItemFn, errors: &mut Errors) -> Option
     marked_once(function.attrs.iter(), errors);
     let options = Options::of_tokens(args, errors);
     let shape = Shape::of_function(&function.sig, errors)?;
+    options.check_batch(&shape, errors);
     let generated = Function { function, root: &options.root, options: &options, shape };
     errors.is_empty().then(|| in_one_scope(generated.expand(), function.sig.ident.span()))
 }
@@ -95,7 +96,7 @@ impl Function<'_> {
     }
 
     fn implementation(&self) -> TokenStream {
-        let Shape { name, message, rest, output } = &self.shape;
+        let Shape { name, message, batch, rest, output } = &self.shape;
         let (at_name, at_message, at_output) =
             (self.root.at(name.span()), self.root.at(message.span()), self.root.at(*output));
         let fields = self.extractors().map(|(_, field, ty)| {
@@ -109,7 +110,10 @@ impl Function<'_> {
             }
         });
         let arguments = rest.iter().enumerate().map(|(index, arg)| match arg {
-            Arg::Context(ty) => quote_spanned!(ty.span()=> __cx),
+            Arg::Context(ty) => {
+                let [_, _, cx] = self.shape.arguments(self.root, ty.span());
+                cx
+            }
             Arg::Extractor(ty) => {
                 let field = field(index, ty);
                 quote!(#field)
@@ -117,13 +121,15 @@ impl Function<'_> {
         });
         // In steps, so that a mismatch is reported at the return type, and an unknown name once, at the name.
         let result = quote_spanned!(*output=> __result);
+        let [prepare, first, _] = self.shape.arguments(self.root, name.span());
         let invoke = quote_spanned! {name.span()=>
+            #prepare
             let __handler = #name;
-            let #result = __handler(__message #(, #arguments)*).await;
+            let #result = __handler(#first #(, #arguments)*).await;
             #result
         };
         let outcome = quote_spanned!(*output=> #at_output::Outcome<#message>);
-        let cx = if rest.is_empty() { quote!(_) } else { quote!(__cx) };
+        let cx = if rest.is_empty() && batch.is_none() { quote!(_) } else { quote!(__cx) };
         let handle = quote_spanned! {name.span()=>
             async fn handle(&self, __message: #message, #cx: &#at_name::Context) -> #outcome {
                 #(#extract)*
@@ -157,6 +163,15 @@ impl Function<'_> {
     fn wire(&self) -> TokenStream {
         let (root, message, text) = (self.root, self.shape.message, self.text());
         let checks = self.options.checks(message, root, true);
+        let batch_checks = self.extractors().filter(|_| self.shape.batch.is_some()).map(|(_, _, ty)| {
+            let root = self.root.at(ty.span());
+            quote_spanned! {ty.span()=>
+                const _: () = ::core::assert!(
+                    <#ty as #root::Extract>::ACCEPTS_BATCHES,
+                    "this argument belongs to one event: use `&BatchContext`, take one event, or set `Extract::ACCEPTS_BATCHES`",
+                );
+            }
+        });
         let prepare = self.extractors().map(|(index, field, ty)| {
             let part = format!("argument {}", index + 2);
             let root = self.root.at(ty.span());
@@ -175,12 +190,13 @@ impl Function<'_> {
         let wiring = if self.extractors().next().is_none() { quote!(_) } else { quote!(__wiring) };
         let (this, at_message) = (self.this(), root.at(message.span()));
         let limits = self.options.limits(root).map(|limits| quote!(, #limits));
-        let read_options = self.options.read_options(root);
+        let read_options = self.options.read_options(&self.shape, root);
         let add = Ident::new(if limits.is_some() { "add_with_limits" } else { "add" }, message.span());
         let add = quote_spanned!(message.span()=> #at_message::__private::Entry::#add::<#message, #this>);
         quote! {
             fn __wire(#wiring: &mut #root::wiring::Wiring<'_>, __registry: &mut #root::wiring::Registry) {
                 #checks
+                #(#batch_checks)*
                 #(#prepare)*
                 #(#values)*
                 #add(#this { #(#fields),* }, __SPEC, __registry #limits);

@@ -127,7 +127,15 @@ impl<'a> Method<'a> {
         // Nothing is generated for a wrong shape: the compiler would explain the same mistake in its own words.
         let shape = shape.filter(|_| mistakes.is_empty());
         errors.join(mistakes);
-        Some(Self { block, root, attrs: &method.attrs, shape: shape?, options, slot })
+        let shape = shape?;
+        options.check_batch(&shape, errors);
+        if let Some(batch) = shape.batch.filter(|_| options.is_projection()) {
+            errors.on(
+                batch,
+                "a method cannot take the transaction of a batch: make it a free function with a `Tx`",
+            );
+        }
+        Some(Self { block, root, attrs: &method.attrs, shape, options, slot })
     }
 
     /// The slot, located at the message: a second method for a request is reported there.
@@ -138,14 +146,18 @@ impl<'a> Method<'a> {
     }
 
     fn implementation(&self) -> TokenStream {
-        let Shape { name, message, rest, output } = &self.shape;
+        let Shape { name, message, batch, rest, output } = &self.shape;
         let (generics, _, bounds) = self.block.generics.split_for_impl();
         let (this, slot, cfgs) = (&self.block.self_ty, self.slot(), cfgs(self.attrs));
         let (at_name, at_message, at_output) =
             (self.root.at(name.span()), self.root.at(message.span()), self.root.at(*output));
-        let arguments = rest.iter().map(|_| quote_spanned!(*output=> , __cx));
-        let call = quote_spanned!(*output=> self.#name(__message #(#arguments)*));
-        let cx = if rest.is_empty() { quote!(_) } else { quote!(__cx) };
+        let [prepare, first, context] = self.shape.arguments(self.root, *output);
+        let arguments = rest.iter().map(|_| quote_spanned!(*output=> , #context));
+        let mut call = quote_spanned!(*output=> self.#name(#first #(#arguments)*));
+        if batch.is_some() {
+            call = quote_spanned!(*output=> #prepare async move { #call.await });
+        }
+        let cx = if rest.is_empty() && batch.is_none() { quote!(_) } else { quote!(__cx) };
         let outcome = quote_spanned!(*output=> #at_output::Outcome<#message>);
         // A future that is not `Send` is reported at the name, a wrong outcome at the outcome.
         let handle = quote_spanned! {name.span()=>
@@ -174,7 +186,7 @@ impl<'a> Method<'a> {
             quote_spanned!(name.span()=> #at_name::wiring::HandlerSpec::new(#service, #text, #options));
         let at_message = root.at(message.span());
         let limits = self.options.limits(root).map(|limits| quote!(, #limits));
-        let read_options = self.options.read_options(root);
+        let read_options = self.options.read_options(&self.shape, root);
         let add = syn::Ident::new(if limits.is_some() { "add_with_limits" } else { "add" }, message.span());
         quote_spanned! {message.span()=>
             #(#cfgs)*

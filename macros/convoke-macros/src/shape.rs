@@ -1,16 +1,18 @@
-use proc_macro2::Span;
-use quote::ToTokens;
+use proc_macro2::{Span, TokenStream};
+use quote::{ToTokens, quote_spanned};
 use syn::{
     Attribute, FnArg, GenericArgument, Ident, PathArguments, PathSegment, ReturnType, Signature, Type,
     TypeReference, spanned::Spanned,
 };
 
-use crate::{attribute::is_handler, errors::Errors};
+use crate::{attribute::is_handler, errors::Errors, root::Root};
 
 /// A handler's signature, checked.
 pub(crate) struct Shape<'a> {
     pub(crate) name: &'a Ident,
     pub(crate) message: &'a Type,
+    /// The first argument, if it is a slice of `message`.
+    pub(crate) batch: Option<&'a Type>,
     pub(crate) rest: Vec<Arg<'a>>,
     /// Where a mismatch of the outcome is reported.
     pub(crate) output: Span,
@@ -65,8 +67,11 @@ impl<'a> Shape<'a> {
     ) -> Option<Self> {
         qualifiers(signature, errors);
         let output = output(signature, errors);
-        let message = match args.next() {
-            Some(FnArg::Typed(arg)) => message(&arg.ty, errors)?,
+        let (message, batch) = match args.next() {
+            Some(FnArg::Typed(arg)) => match element(&arg.ty) {
+                Some(element) => (message(element, errors)?, Some(&*arg.ty)),
+                None => (message(&arg.ty, errors)?, None),
+            },
             _ => {
                 errors
                     .on(&signature.ident, "a handler takes its message, then `cx: &Context` if it needs it");
@@ -83,7 +88,29 @@ impl<'a> Shape<'a> {
             errors.on(message, format!("the message comes first: move `{later}` before `{first}`"));
             return None;
         }
-        Some(Self { name: &signature.ident, message, rest, output })
+        for arg in rest.iter().filter(|_| batch.is_some()) {
+            if let Arg::Context(context) = arg
+                && is_context(&context.elem)
+            {
+                errors.on(
+                    context,
+                    "a `Context` belongs to one event: take `&BatchContext`, or take one event to stage messages or run steps",
+                );
+            }
+        }
+        Some(Self { name: &signature.ident, message, batch, rest, output })
+    }
+
+    /// The statement that prepares a batch handler's arguments, and the expressions for the message and the context.
+    pub(crate) fn arguments(&self, root: &Root, span: Span) -> [TokenStream; 3] {
+        if self.batch.is_none() {
+            return [TokenStream::new(), quote_spanned!(span=> __message), quote_spanned!(span=> __cx)];
+        }
+        [
+            quote_spanned!(span=> let __batch = #root::BatchContext::arguments(__message, __cx);),
+            quote_spanned!(span=> &__batch.0),
+            quote_spanned!(span=> &__batch.1),
+        ]
     }
 }
 
@@ -153,6 +180,12 @@ fn last_segment(ty: &Type) -> Option<&PathSegment> {
 /// The type inside the invisible group in which `macro_rules!` passes a `$name:ty`.
 fn ungrouped(ty: &Type) -> &Type {
     if let Type::Group(group) = ty { ungrouped(&group.elem) } else { ty }
+}
+
+/// The `M` of `&[M]`.
+fn element(ty: &Type) -> Option<&Type> {
+    let Type::Reference(TypeReference { mutability: None, elem, .. }) = ungrouped(ty) else { return None };
+    if let Type::Slice(slice) = ungrouped(elem) { Some(&slice.elem) } else { None }
 }
 
 /// The first argument, when it can be a message.

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{App, Built, Discover, mistakes, read_models};
+use super::{App, Built, Discover, batches, mistakes, read_models};
 use crate::{
     backend::{forward::ByTransport, transport::NodeIdentity},
     config::is_name,
@@ -80,7 +80,7 @@ pub(super) fn build(mut app: App) -> Result<Built, BuildError> {
     problems.extend(bad_names(&app.name, &node));
     let infos: Vec<&HandlerInfo> = app.registry.handlers.iter().map(|h| &h.info).collect();
     problems.extend(twice_handled(&infos));
-    problems.extend(misplaced_options(&infos));
+    problems.extend([misplaced_options(&infos), batches::problems(&infos, &app.unbatched_wraps)].concat());
     problems.extend(invalid_limits(&infos, app.tenant_header.is_some()));
     problems.extend(without_cluster(&app, &infos));
     problems.extend(bad_singletons(&app));

@@ -109,6 +109,12 @@ pub type Delivered = Result<Answer, DeliveryError>;
     note = "write `impl Behavior for {Self} {{ async fn around(&self, delivery: Delivery, next: Next<'_>) -> Delivered {{ next.run(delivery).await }} }}`, or use `.layer(..)` for a tower layer"
 )]
 pub trait Behavior: Send + Sync + 'static {
+    /// Set it to `true` to allow handlers that take a slice of events in the same app.
+    ///
+    /// The behaviour then runs once per batch, and its [`Delivery`] is the first event. Leave it `false` if the behaviour must
+    /// see each event, for example to check its caller.
+    const ACCEPTS_BATCHES: bool = false;
+
     /// Handles one delivery. Call `next.run(delivery)` to run the rest of the pipeline, as many times as you
     /// need.
     fn around(&self, delivery: Delivery, next: Next<'_>) -> impl Future<Output = Delivered> + Send;

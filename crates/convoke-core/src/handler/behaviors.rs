@@ -23,6 +23,8 @@ impl Timeout {
 }
 
 impl Behavior for Timeout {
+    const ACCEPTS_BATCHES: bool = true;
+
     async fn around(&self, delivery: Delivery, next: Next<'_>) -> Delivered {
         tokio::time::timeout(self.0, next.run(delivery)).await.unwrap_or(Err(DeliveryError::TimedOut))
     }
@@ -53,6 +55,8 @@ impl Retry {
 }
 
 impl Behavior for Retry {
+    const ACCEPTS_BATCHES: bool = true;
+
     async fn around(&self, delivery: Delivery, next: Next<'_>) -> Delivered {
         let mut pause = self.pause;
         for _ in 1..self.attempts {
@@ -88,6 +92,8 @@ impl ConcurrencyLimit {
 }
 
 impl Behavior for ConcurrencyLimit {
+    const ACCEPTS_BATCHES: bool = true;
+
     async fn around(&self, delivery: Delivery, next: Next<'_>) -> Delivered {
         let (cx, since) = (delivery.context(), Instant::now());
         let Ok(permit) = timeout_at(cx.deadline(), self.0.acquire()).await else {

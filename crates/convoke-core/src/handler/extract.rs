@@ -15,6 +15,10 @@ use crate::{
 pub trait Extract: Sized + Send {
     /// The value that is looked up once, when the app is built.
     type Prepared: Send + Sync + 'static;
+    /// Set it to `true` to allow this argument in handlers that take a slice of events.
+    ///
+    /// It is then created once per batch, from the context of the first event. Only that context's tenant applies to all events.
+    const ACCEPTS_BATCHES: bool = false;
     /// Looks up the prepared value. Returns `None` if a dependency is missing, which `wiring` then reports.
     fn prepare(wiring: &mut Wiring<'_>, need: Need) -> Option<Self::Prepared>;
     /// Creates the argument for one message.
@@ -56,6 +60,7 @@ pub struct State<T>(pub T);
 
 impl<T: Provide> Extract for State<T> {
     type Prepared = T;
+    const ACCEPTS_BATCHES: bool = true;
     fn prepare(wiring: &mut Wiring<'_>, need: Need) -> Option<T> {
         wiring.get(need)
     }

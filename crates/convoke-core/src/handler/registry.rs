@@ -58,6 +58,7 @@ impl Registry {
             read: ReadOptions::NONE,
             intent: HandlerIntent::NONE,
             takes_transaction: false,
+            takes_batches: false,
             mistake_lines: MistakeLines::default(),
             at: spec.at,
             message: TypeId::of::<M>(),
@@ -91,6 +92,12 @@ impl Registry {
     /// If no handler was added yet.
     pub fn set_intent(&mut self, intent: HandlerIntent) {
         self.handlers.last_mut().expect("a handler is added before its intent").info.intent = intent;
+    }
+
+    /// States that the handler that was added last takes its events from `BatchContext::arguments`.
+    #[doc(hidden)]
+    pub fn set_takes_batches(&mut self) {
+        self.handlers.last_mut().expect("a handler is added before its form").info.takes_batches = true;
     }
 }
 

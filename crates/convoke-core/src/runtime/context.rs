@@ -335,13 +335,14 @@ impl Context {
     pub(crate) fn incoming(&self) -> Option<&Incoming> {
         match &self.carried {
             CarriedEnvelope::Shared(incoming) => Some(incoming),
+            CarriedEnvelope::Batch(events) => Some(&events.first()?.0),
             CarriedEnvelope::Nothing | CarriedEnvelope::Alone(_) => None,
         }
     }
 
     /// Returns `true` if the message came from a stream.
     pub(crate) fn is_stored(&self) -> bool {
-        matches!(self.carried, CarriedEnvelope::Shared(_))
+        matches!(self.carried, CarriedEnvelope::Shared(_) | CarriedEnvelope::Batch(_))
     }
 
     /// Returns `true` if the message was a dead letter that is replayed.

@@ -43,6 +43,7 @@ use crate::{
         payload::{AnswerBody, MessageBody, Payload},
     },
     runtime::{
+        batch::BatchLimit,
         circuit::HandlerCircuit,
         context::{MistakeLines, RunDeadline},
         limits::SharedLimits,
@@ -73,6 +74,8 @@ pub(crate) struct HandlerInfo {
     pub(crate) intent: HandlerIntent,
     /// True if one of the handler's arguments is a transaction.
     pub(crate) takes_transaction: bool,
+    /// True if the handler takes a slice of events.
+    pub(crate) takes_batches: bool,
     pub(crate) mistake_lines: MistakeLines,
     pub(crate) at: &'static Location<'static>,
     pub(crate) message: TypeId,
@@ -149,6 +152,7 @@ pub(crate) struct HandlerEndpoint {
     pub(crate) counters: HandlerCounters,
     pub(crate) gate: AdmissionGate,
     pub(crate) circuit: HandlerCircuit,
+    pub(crate) batch_limit: BatchLimit,
     /// True while the node is unready, and leaves this handler's requests and jobs to other nodes.
     pub(crate) yields: AtomicBool,
     /// True while the node is about to stop, and leaves this handler's jobs to other nodes.
@@ -200,6 +204,7 @@ impl HandlerEndpoint {
             metrics: HandlerMetrics::new(node, info.name, &info.title),
             gate: AdmissionGate::new(concurrency, config.queue_max),
             circuit: HandlerCircuit::default(),
+            batch_limit: BatchLimit::new(),
             yields: AtomicBool::new(false),
             yields_jobs: AtomicBool::new(false),
             timeout: info.options.timeout.unwrap_or(config.handler_timeout),

@@ -1,4 +1,5 @@
 //! Projections: read models whose rows commit together with their position in the stream.
+mod calls;
 mod feed;
 mod history;
 mod runner;

@@ -115,6 +115,7 @@ impl Database {
 
 impl Extract for AnyTx {
     type Prepared = Database;
+    const ACCEPTS_BATCHES: bool = true;
 
     fn prepare(wiring: &mut Wiring<'_>, need: Need) -> Option<Database> {
         wiring.note_transaction();

@@ -28,6 +28,7 @@ impl<D: SqlDatabase> Stores<D> {
 
 impl<D: SqlDatabase> Extract for Tx<D> {
     type Prepared = Stores<D>;
+    const ACCEPTS_BATCHES: bool = true;
 
     fn prepare(wiring: &mut Wiring<'_>, need: Need) -> Option<Stores<D>> {
         wiring.note_transaction();

@@ -50,6 +50,8 @@ pub async fn step<T>(name: impl Into<Cow<'static, str>>, call: impl Future<Outpu
 pub struct Watched(pub(super) Arc<Life>);
 
 impl Behavior for Watched {
+    const ACCEPTS_BATCHES: bool = true;
+
     async fn around(&self, delivery: Delivery, next: Next<'_>) -> Delivered {
         self.0.handles();
         let name = format!("await in {}", delivery.context().handler());

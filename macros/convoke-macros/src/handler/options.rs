@@ -6,7 +6,7 @@ use crate::{
     attribute::{Known, Opt, Reader, Taken},
     errors::Errors,
     root::{Root, respan},
-    shape::title,
+    shape::{Shape, title},
     wire_name,
 };
 
@@ -145,10 +145,28 @@ impl Options {
         self.limits.value(root)
     }
 
-    /// The statements that set the handler's `ReadOptions` and `HandlerIntent`, if it has any.
-    pub(crate) fn read_options(&self, root: &Root) -> Option<TokenStream> {
+    /// The statements that set the handler's `ReadOptions`, `HandlerIntent` and form, if it has any.
+    pub(crate) fn read_options(&self, shape: &Shape<'_>, root: &Root) -> TokenStream {
         let (read, intent) = (self.read_model.statement(root), self.intent.statement(root));
-        (read.is_some() || intent.is_some()).then(|| quote!(#read #intent))
+        let batch = shape.batch.map(|_| quote!(__registry.set_takes_batches();));
+        quote!(#read #intent #batch)
+    }
+
+    pub(crate) fn is_projection(&self) -> bool {
+        self.read_model.projection.is_some()
+    }
+
+    /// Reports the options that cannot work with a slice of events.
+    pub(crate) fn check_batch(&self, shape: &Shape<'_>, errors: &mut Errors) {
+        let Some(batch) = shape.batch else { return };
+        if self.group.is_none() && !self.is_projection() {
+            errors.on(
+                batch,
+                "only a `projection` or a `group` handles events in batches: add one, or take one message",
+            );
+        } else if self.limits(&self.root).is_some() {
+            errors.on(batch, "`rate`, `rate_per_tenant` and `exclusive` apply to each event: remove them, or take one event");
+        }
     }
 
     /// The value of `convoke::wiring::Options`.

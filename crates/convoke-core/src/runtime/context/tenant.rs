@@ -21,8 +21,7 @@ impl Context {
     /// # Errors
     /// Returns a fault that is not retried if the app has no tenants, or for an event or a tick without one.
     pub fn tenant(&self) -> Result<&str, Fault> {
-        let tenant = self.node_inner().required_tenant(|name| self.header(name)).map_err(Fault::poison)?;
-        tenant.ok_or_else(|| Fault::poison("the app has no tenants: add `.tenant(\"tenant\")` to the app"))
+        self.node_inner().handler_tenant(|name| self.header(name))
     }
 
     pub(crate) fn tenant_if_any(&self) -> Option<&str> {
@@ -31,6 +30,15 @@ impl Context {
 }
 
 impl NodeInner {
+    /// Returns the tenant that a handler asks for. `header` looks up a header of its message.
+    pub(crate) fn handler_tenant<'a>(
+        &self,
+        header: impl FnOnce(&str) -> Option<&'a str>,
+    ) -> Result<&'a str, Fault> {
+        let tenant = self.required_tenant(header).map_err(Fault::poison)?;
+        tenant.ok_or_else(|| Fault::poison("the app has no tenants: add `.tenant(\"tenant\")` to the app"))
+    }
+
     /// Rejects an event without a tenant in edition 2027, because it would stop a projection for all tenants. Rejects one for
     /// another tenant than its caller's in any edition, because its handlers would apply the caller's roles there.
     #[inline]

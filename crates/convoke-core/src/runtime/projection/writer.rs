@@ -12,6 +12,7 @@ use uuid::Uuid;
 
 use super::{
     Handlers, HistoryWriter, Projection, Sink,
+    calls::{Call, PendingCalls},
     feed::{FedEvent, Feed},
 };
 use crate::{
@@ -19,14 +20,14 @@ use crate::{
     backend::{
         projection::{KeptEvent, Obstacle, Place, ProjectionBatch, ProjectionRecord},
         store::{StoreError, StoreErrorKind},
-        transport::{Incoming, TransportError},
+        transport::TransportError,
     },
     base::clock::{millis, unix_ms},
     handler::behavior::Delivery,
     message::error::joined,
     runtime::{
         context::{Context, OutcomeRecord},
-        dispatch::{AttemptEnd, EndpointServer},
+        dispatch::{AttemptEnd, EndpointServer, HandlerEndpoint},
         node::NodeInner,
     },
 };
@@ -298,13 +299,16 @@ impl<'a> Writer<'a> {
         let has_one_writer = self.node.stores.inbox.has_one_writer();
         let until = Instant::now() + batch_time(has_one_writer, self.overhead, self.node.config.lease);
         let (transaction, mut count, mut ids) = (batch.lend(), 0, Vec::new());
+        let mut calls = PendingCalls::default();
         for fed in events {
             let (event, id) =
                 (fed.event.as_ref().map_err(|problem| obstacle(fed, problem))?, repeatable(fed));
             let is_moved =
                 event.envelope.headers.get(super::MOVED_HEADER) == Some(&*self.node.identity.service);
             if !is_moved && id.is_none_or(|id| applied.insert(id)) {
-                self.apply(handlers, fed, event, &transaction).await?;
+                if calls.add(self.node, handlers_of(handlers, &event.name), (fed, event)) {
+                    self.apply(handlers, calls.take(), &transaction).await?;
+                }
                 ids.extend(id);
                 record.applied += 1;
             }
@@ -313,51 +317,89 @@ impl<'a> Writer<'a> {
                 break;
             }
         }
+        self.apply(handlers, calls.take(), &transaction).await?;
         Ok((count, ids))
     }
 
-    /// Runs each handler of one event.
+    /// Runs each handler of each call.
     async fn apply(
         &self,
         handlers: &Handlers,
-        fed: &FedEvent,
-        event: &Arc<Incoming>,
+        calls: Vec<Call<'_>>,
         transaction: &Arc<dyn Any + Send + Sync>,
     ) -> Result<(), Halt> {
-        for endpoint in handlers.get(&*event.name).into_iter().flatten() {
-            let failed = |problem: &str| obstacle(fed, &format!("`{}`: {problem}", endpoint.info.title));
-            let body = endpoint.read(&event.payload, &self.node.config.limits);
-            let body = body.map_err(|error| failed(&format!("failed to decode the event: {error}")))?;
-            let server = EndpointServer::new(self.node.clone(), endpoint.clone());
-            let mut cx = Context::new(server, event.clone(), endpoint.deadline(None));
-            cx.set_place(|| OutcomeRecord::Batch(transaction.clone()));
-            cx.set_attempts_before(self.failures);
-            let cx = Arc::new(cx);
-            let delivered = endpoint.run(self.node, Delivery { body, cx: cx.clone() }).await;
-            let outage = |problem: String| Halt::Outage(format!("{}: {problem}", fed.shown()));
-            match AttemptEnd::of(delivered, &cx) {
-                // The transaction still holds what the failed run wrote.
-                AttemptEnd::Completed(_) if cx.attempt() > self.failures.saturating_add(1) => {
-                    cx.log(|| error!("a behaviour ran a projection's handler again; rolling the batch back"));
-                    return Err(failed("it failed, and a behaviour ran it again in the same transaction"));
+        for call in &calls {
+            for endpoint in handlers_of(handlers, &call[0].1.name) {
+                let ran = self.run_handler(endpoint, call, transaction).await;
+                if let (Err(Halt::Obstacle(Obstacle { problem, .. })), events @ 2..) = (&ran, call.len()) {
+                    let projection = self.projection.name();
+                    warn!(
+                        projection,
+                        events,
+                        error = problem,
+                        "a batch failed; retrying its events one at a time"
+                    );
                 }
-                AttemptEnd::Completed(answer) if answer.is_rejected() => {
-                    return Err(failed("a behaviour rejected it"));
-                }
-                AttemptEnd::Completed(_) if cx.fills_read_model() => {}
-                AttemptEnd::Completed(_) => {
-                    let delay = event.stored.and_then(|stored| stored.elapsed().ok()).unwrap_or_default();
-                    endpoint.counters.handled(delay);
-                    endpoint.metrics.iter().for_each(|metrics| metrics.delivered(delay));
-                }
-                AttemptEnd::Failed(fault) => return Err(failed(&joined(&fault.chain()))),
-                AttemptEnd::Postponed(_) => return Err(failed("it postponed the event")),
-                AttemptEnd::StoreUnavailable(fault) => return Err(outage(joined(&fault.chain()))),
-                AttemptEnd::NotAdmitted => return Err(outage("the handler was not admitted".to_owned())),
+                ran?;
             }
         }
         Ok(())
     }
+
+    async fn run_handler(
+        &self,
+        endpoint: &Arc<HandlerEndpoint>,
+        call: &Call<'_>,
+        transaction: &Arc<dyn Any + Send + Sync>,
+    ) -> Result<(), Halt> {
+        let (config, (fed, event)) = (&self.node.config, call[0]);
+        let failed = |problem: &str| obstacle(fed, &format!("`{}`: {problem}", endpoint.info.title));
+        let events: Result<Vec<_>, _> = call
+            .iter()
+            .map(|&(_, event)| {
+                endpoint.read(&event.payload, &config.limits).map(|body| (event.clone(), body))
+            })
+            .collect();
+        let mut events = events.map_err(|error| failed(&format!("failed to decode the event: {error}")))?;
+        let (server, until) =
+            (EndpointServer::new(self.node.clone(), endpoint.clone()), endpoint.deadline(None));
+        let (body, mut cx) = match call.len() {
+            1 => (events.remove(0).1, Context::new(server, event.clone(), until)),
+            _ => (events[0].1.clone(), Context::new(server, events, until)),
+        };
+        cx.set_place(|| OutcomeRecord::Batch(transaction.clone()));
+        cx.set_attempts_before(self.failures);
+        let cx = Arc::new(cx);
+        // The database ends a transaction that is idle for a lease.
+        let budget = if self.node.stores.inbox.has_one_writer() { BATCH_TIME_MAX } else { config.lease / 2 };
+        let delivered = endpoint.run_batch(Delivery { body, cx: cx.clone() }, call.len(), budget).await;
+        let outage = |problem: String| Halt::Outage(format!("{}: {problem}", fed.shown()));
+        match AttemptEnd::of(delivered, &cx) {
+            // The transaction still holds what the failed run wrote.
+            AttemptEnd::Completed(_) if cx.attempt() > self.failures.saturating_add(1) => {
+                cx.log(|| error!("a behaviour ran a projection's handler again; rolling the batch back"));
+                Err(failed("it failed, and a behaviour ran it again in the same transaction"))
+            }
+            AttemptEnd::Completed(answer) if answer.is_rejected() => Err(failed("a behaviour rejected it")),
+            AttemptEnd::Completed(_) if cx.fills_read_model() => Ok(()),
+            AttemptEnd::Completed(_) => {
+                for (_, event) in call {
+                    let delay = event.stored.and_then(|stored| stored.elapsed().ok()).unwrap_or_default();
+                    endpoint.counters.handled(delay);
+                    endpoint.metrics.iter().for_each(|metrics| metrics.delivered(delay));
+                }
+                Ok(())
+            }
+            AttemptEnd::Failed(fault) => Err(failed(&joined(&fault.chain()))),
+            AttemptEnd::Postponed(_) => Err(failed("it postponed the event")),
+            AttemptEnd::StoreUnavailable(fault) => Err(outage(joined(&fault.chain()))),
+            AttemptEnd::NotAdmitted => Err(outage("the handler was not admitted".to_owned())),
+        }
+    }
+}
+
+fn handlers_of<'a>(handlers: &'a Handlers, event: &str) -> &'a [Arc<HandlerEndpoint>] {
+    handlers.get(event).map_or(&[], Vec::as_slice)
 }
 
 /// Turns `balances.v2` into `balances`.

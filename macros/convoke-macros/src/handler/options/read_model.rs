@@ -10,7 +10,7 @@ const BESIDE_PROJECTION: [&str; 5] = ["projection", "timeout", "crate", "reads",
 /// The options that give a handler its part in a read model.
 #[derive(Default)]
 pub(super) struct ReadModel {
-    projection: Option<(Span, LitStr)>,
+    pub(super) projection: Option<(Span, LitStr)>,
     reads: Option<(Span, LitStr)>,
     fresh: Option<Span>,
     /// The options that a projection's handler must not have.
