@@ -1,12 +1,16 @@
 //! Events, enqueued commands and dead letters go out.
 
+pub(crate) mod batch;
 mod letters;
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use async_nats::{HeaderMap, Subject};
 use bytes::Bytes;
-use convoke_core::backend::transport::{Receipt, TransportError, TransportErrorKind};
+use convoke_core::backend::{
+    sync::Mutex,
+    transport::{Receipt, TransportError, TransportErrorKind},
+};
 use serde::Deserialize;
 use tokio::{
     sync::Semaphore,
@@ -35,6 +39,7 @@ pub(crate) struct StreamPublisher {
     inbox: Arc<RequestInbox>,
     vitals: Arc<TransportVitals>,
     window: Semaphore,
+    batch_timed_out: Mutex<Option<Instant>>,
     pub(crate) room: DeadLetterRoom,
 }
 
@@ -81,7 +86,14 @@ impl StreamPublisher {
         window: usize,
     ) -> Self {
         let window = Semaphore::new(window.min(Semaphore::MAX_PERMITS));
-        Self { link, inbox, vitals, window, room: DeadLetterRoom::default() }
+        Self {
+            link,
+            inbox,
+            vitals,
+            window,
+            batch_timed_out: Mutex::default(),
+            room: DeadLetterRoom::default(),
+        }
     }
 
     /// Returns the size of the largest message that the server takes, headers included.

@@ -1,3 +1,4 @@
+mod batches;
 mod copies;
 mod jobs;
 mod joining;
@@ -444,6 +445,9 @@ impl convoke_core::backend::transport::Transport for Transport {
     }
     fn copies(&self) -> Option<&dyn convoke_core::backend::transport::StoredCopies> {
         Some(self)
+    }
+    fn event_batches(&self, count: usize) -> Option<&dyn convoke_core::backend::transport::EventBatches> {
+        self.takes_batch_of(count).then_some(self)
     }
     fn parking(&self) -> Option<Arc<dyn convoke_core::backend::transport::ParkingStore>> {
         Some(Arc::new(ServiceParking { names: self.names.get()?.clone(), server: self.server.clone() }))

@@ -1,5 +1,6 @@
 //! The interface to a message broker: requests, events, enqueued commands and dead letters.
 
+mod batches;
 mod catch_up;
 mod consume;
 mod copies;
@@ -42,6 +43,8 @@ pub use crate::{
         payload::{AnswerBody, MessageBody, Payload},
     },
 };
+#[doc(hidden)]
+pub use batches::EventBatches;
 pub use catch_up::CatchUpRounds;
 pub use consume::{Consume, ConsumeSpec, Settled, Subscription};
 #[doc(hidden)]
@@ -125,6 +128,13 @@ pub trait Transport: Any + Send + Sync {
     /// forwards this method.
     #[doc(hidden)]
     fn copies(&self) -> Option<&dyn StoredCopies> {
+        None
+    }
+    /// Returns `None` unless it is possible and worthwhile to store `count` events as a batch now. A wrapper need not forward
+    /// this method, and then sees each event in [`publish`](Self::publish).
+    #[doc(hidden)]
+    fn event_batches(&self, count: usize) -> Option<&dyn EventBatches> {
+        let _ = count;
         None
     }
     /// Returns the store for parked messages. If this returns `None`, handlers cannot use `on_dead = "park"`.

@@ -3,6 +3,7 @@
 mod active_drains;
 mod direct;
 mod drain;
+mod event_batch;
 mod lag;
 mod row;
 mod task;

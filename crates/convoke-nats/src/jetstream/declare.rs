@@ -167,6 +167,7 @@ pub(crate) fn streams(config: &Config, names: &NodeSubjects) -> [Value; 8] {
     );
     stored["max_bytes"] = config.events_size().into();
     stored["max_msg_size"] = events.event_bytes_max.into();
+    stored["allow_atomic"] = true.into();
     let work = |source, subjects: &[String]| {
         let mut work = common(names.stream(source), subjects, Duration::ZERO, jobs.duplicate_window);
         work["retention"] = "workqueue".into();

@@ -18,6 +18,7 @@ pub(crate) struct StreamLimits {
     event_age_nanos: AtomicU64,
     dead_letter_age_nanos: AtomicU64,
     is_replicated: AtomicBool,
+    takes_batches: AtomicBool,
 }
 
 impl StreamLimits {
@@ -27,6 +28,9 @@ impl StreamLimits {
         if stream["name"] == names.stream(StreamSource::Events) {
             self.event_age_nanos.store(number("max_age"), Relaxed);
             self.is_replicated.store(number("num_replicas") > 1, Relaxed);
+            // The version is that of the stream's leader, which need not be the connected server.
+            let is_safe = stream["metadata"]["_nats.ver"].as_str().is_some_and(has_safe_batches);
+            self.takes_batches.store(is_safe && stream["allow_atomic"] == true, Relaxed);
         } else if stream["name"] == names.dead_stream() {
             self.dead_letter_age_nanos.store(number("max_age"), Relaxed);
         }
@@ -45,5 +49,31 @@ impl StreamLimits {
     /// Returns `true` if the event stream has several replicas.
     pub(crate) fn is_replicated(&self) -> bool {
         self.is_replicated.load(Relaxed)
+    }
+
+    /// Returns `true` if the event stream allows atomic batches, and its server handles them safely.
+    pub(crate) fn takes_batches(&self) -> bool {
+        self.takes_batches.load(Relaxed)
+    }
+}
+
+/// In earlier versions, an atomic batch can deadlock the stream, or crash a replica that is catching up.
+fn has_safe_batches(version: &str) -> bool {
+    let numbers: Vec<u64> = version.split('.').map_while(|part| part.parse().ok()).collect();
+    match numbers[..] {
+        [2, 12, patch] => patch >= 12,
+        [major, minor, patch] => [major, minor, patch] >= [2, 14, 3],
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_releases_with_the_fixes_get_batches() {
+        assert_eq!(["2.12.12", "2.14.3", "2.15.0", "3.0.0"].map(has_safe_batches), [true; 4]);
+        assert_eq!(["2.12.3", "2.12.11", "2.14.2", "2.14.3-RC.1", ""].map(has_safe_batches), [false; 5]);
     }
 }

@@ -68,6 +68,7 @@ impl Provision<'_> {
     async fn create(&self, wanted: &Value) -> Result<StreamInfo, Error> {
         let stream = declare::create(&self.server.requests, wanted).await?;
         declare::compare(wanted, &stream)?; // the server may have replaced a setting
+        self.server.limits.note(self.names, &stream.config);
         tracing::info!(name = declare::name(wanted), "created the stream");
         Ok(stream)
     }

@@ -106,6 +106,9 @@ impl<H: Hooks> Transport for Hooked<dyn Transport, H> {
     fn test_clock(&self) -> Option<&Arc<convoke_core::in_process::TestClock>> {
         self.inner.test_clock()
     }
+    fn event_batches(&self, _: usize) -> Option<&dyn convoke_core::backend::transport::EventBatches> {
+        None // so that the hooks see each event
+    }
     fn event_stream_size(&self) -> Option<u64> {
         self.inner.event_stream_size()
     }

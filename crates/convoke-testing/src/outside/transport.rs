@@ -180,6 +180,9 @@ impl Transport for OutsideTransport {
     fn test_clock(&self) -> Option<&Arc<convoke_core::in_process::TestClock>> {
         self.inner.test_clock()
     }
+    fn event_batches(&self, _: usize) -> Option<&dyn convoke_core::backend::transport::EventBatches> {
+        None // so that each event can fail by itself
+    }
     fn event_stream_size(&self) -> Option<u64> {
         self.inner.event_stream_size()
     }

@@ -2,6 +2,8 @@
 #![cfg(all(unix, feature = "nats", feature = "redis"))]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod busy_key;
+
 use std::{
     sync::{
         Arc, Mutex,

@@ -11,7 +11,7 @@ use crate::{
     backend::{
         outbox::{RowBatch, RowResult, SlotLease, SlotState, StagedRow},
         trace::MessageSpan,
-        transport::{PARTITION_UNKEYED, TransportErrorKind, TransportHealth},
+        transport::{Outgoing, PARTITION_UNKEYED, TransportErrorKind, TransportHealth},
     },
     runtime::{
         shared::NodeShared,
@@ -194,7 +194,7 @@ impl NodeShared {
         None
     }
 
-    /// Publishes rows: of equal keys one after the other, up to the first that fails, others together. Returns
+    /// Publishes rows: of equal keys in order, up to the first that fails, others together. Returns
     /// those that the broker has or will never take, and `false` if one failed.
     async fn publish_rows(
         &self,
@@ -241,10 +241,23 @@ impl NodeShared {
         window: PublishWindow,
     ) -> (Vec<RowResult>, bool) {
         let mut settled = Vec::with_capacity(partition.len());
-        for (place, staged) in partition {
-            if !settled.is_empty() && Instant::now() >= window.starts_until {
-                break;
+        // The rows before `tried_until` could not go as a batch.
+        let (mut rows, mut tried_until) = (partition.into_iter(), 0);
+        while settled.is_empty() || Instant::now() < window.starts_until {
+            if settled.len() >= tried_until {
+                let events: Vec<_> =
+                    rows.as_slice().iter().map_while(|(_, staged)| event_of(staged)).collect();
+                let count = events.len();
+                tried_until = settled.len() + count;
+                if self.publish_batch(&events, window.deadline).await {
+                    let published = rows.by_ref().take(count);
+                    settled.extend(
+                        published.map(|(place, _)| RowResult { place: place.to_owned(), set_aside: None }),
+                    );
+                    continue;
+                }
             }
+            let Some((place, staged)) = rows.next() else { break };
             let set_aside = match staged {
                 Ok(staged) => match self.publish_staged(staged, window.deadline).await {
                     Ok(set_aside) => set_aside,
@@ -296,6 +309,14 @@ impl NodeShared {
 
 /// Rows that keep an order, and where they lie; an error for what cannot be read.
 type Partition<'a> = Vec<(&'a str, Result<StagedItem, String>)>;
+
+fn event_of(staged: &Result<StagedItem, String>) -> Option<&Outgoing> {
+    staged
+        .as_ref()
+        .ok()
+        .filter(|staged| matches!(staged.due, StagedDue::Published))
+        .map(|staged| &staged.message)
+}
 
 /// The time by which a transport may be late.
 const GRACE: Duration = Duration::from_millis(50);
