@@ -28,6 +28,10 @@ use interrupt::Interrupt;
 /// The longest time that a transaction may be idle while it holds locks on Convoke's tables. Its process is frozen or cut off then,
 /// and Postgres ends it.
 pub(crate) const IDLE_MAX: Duration = Duration::from_secs(3);
+/// The longest time that a statement waits for a lock on Convoke's tables in Postgres.
+///
+/// It is well below [`IDLE_MAX`]. So the waiting transactions of a frozen node give up, and do not hold the lock one after another.
+pub(crate) const LOCK_WAIT_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) type ConnectOptions<D> = <<D as Database>::Connection as Connection>::Options;
 

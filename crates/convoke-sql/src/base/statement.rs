@@ -16,6 +16,8 @@ pub struct Dialect {
     pub(crate) serial: &'static str,
     /// Follows the creation of `convoke_queue`.
     pub(crate) pad_queue: &'static str,
+    /// Creates the function `convoke_commit`, if the database has functions.
+    pub(crate) commit_function: &'static str,
     /// The elements of `$3`, a list of numbers as JSON.
     pub(crate) numbers: &'static str,
     /// Takes a lock, so that two nodes do not create the tables at once.
@@ -71,6 +73,7 @@ impl Statement {
     pub(crate) fn text(&'static self, dialect: &Dialect) -> &'static str {
         self.texts[dialect.index].get_or_init(|| {
             let words = [
+                ("{commit_function}", dialect.commit_function),
                 ("{now}", dialect.now),
                 ("{bytes}", dialect.bytes),
                 ("{serial}", dialect.serial),

@@ -1,5 +1,8 @@
 //! Checks that a database meets the requirements of a node.
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 use convoke_core::{
     backend::format::{NewerFormat, RecordFormat},
@@ -43,6 +46,8 @@ pub(crate) struct Server {
     pub(crate) is_pooled: bool,
     /// True if the server can end a statement whose client has disconnected. Postgres on Windows cannot.
     pub(crate) checks_clients: bool,
+    /// True if this user can call `convoke_commit`. It becomes false if a call finds otherwise, as after a restore.
+    pub(crate) has_commit_function: AtomicBool,
     /// `None` unless the database is a SQLite file.
     pub(crate) file: Option<SqliteFile>,
 }

@@ -10,10 +10,6 @@ use sqlx::{
 
 use super::*;
 
-/// The longest time that a statement waits for a lock on Convoke's tables.
-///
-/// It is well below [`IDLE_MAX`]. So the waiting transactions of a frozen node give up, and do not hold the lock one after another.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of prepared statements on a connection of the stores. They have fewer.
 const STATEMENTS_CACHED: usize = 100;
 
@@ -39,7 +35,7 @@ async fn can_write(connection: &mut PgConnection) -> bool {
 
 /// Settings that end with the transaction, so that no other client of a pooler gets them.
 fn timeouts(idle_max: Duration) -> String {
-    format!("{}; SET LOCAL lock_timeout = {}", idle_timeout(idle_max), LOCK_TIMEOUT.as_millis())
+    format!("{}; SET LOCAL lock_timeout = {}", idle_timeout(idle_max), LOCK_WAIT_MAX.as_millis())
 }
 
 fn idle_timeout(idle_max: Duration) -> String {
@@ -47,9 +43,10 @@ fn idle_timeout(idle_max: Duration) -> String {
     format!("SET LOCAL idle_in_transaction_session_timeout = {millis}")
 }
 
+/// `convoke.transaction` shows `convoke_commit` that the handler has not ended its transaction by a statement.
 fn handler_settings(idle_max: Duration, checks_client: bool) -> String {
-    let idle_timeout = idle_timeout(idle_max);
-    if checks_client { format!("{idle_timeout}; SET LOCAL {CLIENT_CHECK}") } else { idle_timeout }
+    let settings = format!("{}; SET LOCAL convoke.transaction = handler", idle_timeout(idle_max));
+    if checks_client { format!("{settings}; SET LOCAL {CLIENT_CHECK}") } else { settings }
 }
 
 impl ConnectionShares {
@@ -73,6 +70,7 @@ impl SqlDatabase for Postgres {
         bytes: "BYTEA",
         serial: "BIGINT GENERATED ALWAYS AS IDENTITY PRIMARY KEY",
         pad_queue: include_str!("pad_queue.sql"),
+        commit_function: include_str!("commit_function.sql"),
         numbers: "SELECT value::bigint FROM json_array_elements_text($3::json)",
         schema_lock: "SELECT pg_advisory_xact_lock(7306934801);",
         plain_isolation: "SET TRANSACTION ISOLATION LEVEL read committed;",

@@ -25,6 +25,7 @@ impl SqlDatabase for Sqlite {
         bytes: "BLOB",
         serial: "INTEGER PRIMARY KEY AUTOINCREMENT",
         pad_queue: "",
+        commit_function: "",
         numbers: "SELECT value FROM json_each($3)",
         schema_lock: "",
         plain_isolation: "",

@@ -170,7 +170,7 @@ pub(crate) async fn complete_and_append<D: SqlDatabase>(
     })
 }
 
-fn receipt(slot: u16, count: usize, reserved: &StoredRow) -> CommitReceipt {
+pub(crate) fn receipt(slot: u16, count: usize, reserved: &StoredRow) -> CommitReceipt {
     let (waiting, fence, lease_left) = (reserved.count(1), reserved.count(2), reserved.number(3));
     let relay = if waiting == count as u64 {
         RelayOwner::Yours { fence, places: places(reserved, count).map(|place| place.to_string()).collect() }
@@ -183,7 +183,7 @@ fn receipt(slot: u16, count: usize, reserved: &StoredRow) -> CommitReceipt {
 }
 
 /// The values of [`RESERVE`].
-fn reservation(outbox: &RelaySettings, slot: u16, count: usize) -> [SqlValue<'_>; 6] {
+pub(crate) fn reservation(outbox: &RelaySettings, slot: u16, count: usize) -> [SqlValue<'_>; 6] {
     [
         SqlValue::Text(&outbox.scope),
         SqlValue::Number(slot.into()),

@@ -43,13 +43,17 @@ struct Step {
 
 static STORES: Statement = Statement::new(include_str!("schema.sql"));
 static KEY_INDEX: Statement = Statement::new(include_str!("projection/key_index.sql"));
+static COMMIT_FUNCTION: Statement = Statement::new(
+    "\nINSERT INTO convoke_schema (id, version) VALUES (5, 1) ON CONFLICT DO NOTHING;\n{commit_function}",
+);
 
 /// A released step never changes. Add new ones at the end.
-static STEPS: [Step; 4] = [
+static STEPS: [Step; 5] = [
     Step { number: 1, name: "Convoke's stores", sql: &STORES, is_required: true },
     Step { number: 2, name: "Convoke's projections", sql: &tables::SCHEMA, is_required: false },
     Step { number: 3, name: "Convoke's queues", sql: &queue::SCHEMA, is_required: false },
     Step { number: 4, name: "Convoke's index of keys", sql: &KEY_INDEX, is_required: false },
+    Step { number: 5, name: "Convoke's commit function", sql: &COMMIT_FUNCTION, is_required: false },
 ];
 
 impl<D: SqlDatabase> Stores<D> {

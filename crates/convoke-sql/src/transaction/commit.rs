@@ -1,4 +1,6 @@
 //! One transaction for a handler's rows, its outcome and its messages.
+mod function;
+
 use std::time::Duration;
 
 use convoke_core::backend::{
@@ -26,6 +28,7 @@ use crate::{
         outbox_append::{Completed, append, complete_and_append},
     },
 };
+use function::Called;
 
 /// The time for which a commit without a record is remembered: longer than a call is repeated.
 const CALL_RETENTION: Duration = Duration::from_secs(120);
@@ -211,9 +214,15 @@ impl CommitAttempt<'_> {
             let written = self.write(&mut transaction).await;
             return Self::finish(&mut transaction, written).await;
         };
+        let mut tries = 1;
+        match self.call_function(&mut transaction, &handler.owner.lanes, idle_max).await {
+            Ok(Called::Skipped) => {}
+            Ok(Called::Declined) => (tries, self.is_slow) = (2, true),
+            Ok(Called::Ended(written)) => return Self::finish(&mut transaction, Ok(written)).await,
+            Err(error) => return transaction.noted(Err(error)),
+        }
         let begun = D::execute(&mut transaction, begin_commit).await;
         transaction.noted(begun)?;
-        let mut tries = 1;
         loop {
             let error = match self.write(&mut transaction).await {
                 Err(error) if code_of(&error) == LOCK_TIMEOUT => error,

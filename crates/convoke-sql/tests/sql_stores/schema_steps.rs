@@ -56,10 +56,12 @@ async fn nodes_that_start_together_and_the_printed_schema_record_the_same_steps(
     let Some(server) = PostgresServer::start_or_skip("steps at once").await else { return };
     let pool = PgPool::connect(&server.url()).await.expect("it responds");
     try_join_all((0..4).map(|_| Stores::migrate(&pool))).await.expect("each one succeeds");
+    let printed = Stores::<convoke_sql::sqlx::Postgres>::schema();
+    raw_sql(printed).execute(&pool).await.expect("it can be repeated");
     let steps = || query_as::<_, (i64, i64)>("SELECT id, version FROM convoke_schema ORDER BY id");
     assert_eq!(
         steps().fetch_all(&pool).await.expect("the steps"),
-        [(1, 1), (2, 1), (3, 1), (4, 1)],
+        [(1, 1), (2, 1), (3, 1), (4, 1), (5, 1)],
         "older nodes compare row 1"
     );
 
@@ -70,7 +72,7 @@ async fn nodes_that_start_together_and_the_printed_schema_record_the_same_steps(
         raw_sql(printed).execute(&own).await.expect("it can be repeated");
     }
     let steps = query_as::<_, (i64, i64)>("SELECT id, version FROM convoke_schema ORDER BY id");
-    assert_eq!(steps.fetch_all(&own).await.expect("the steps"), [(1, 1), (2, 1), (3, 1), (4, 1)]);
+    assert_eq!(steps.fetch_all(&own).await.expect("the steps"), [(1, 1), (2, 1), (3, 1), (4, 1), (5, 1)]);
 }
 
 #[tokio::test]

@@ -1,6 +1,8 @@
 //! A service whose handlers take a `Tx`, on the Postgres servers of production: busy, failing over, pooled or configured otherwise.
+mod commit_function;
 mod contention;
 mod failover;
+mod round_trips;
 mod sessions;
 
 use std::{

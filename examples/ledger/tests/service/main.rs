@@ -4,5 +4,6 @@ mod handlers;
 mod nodes;
 mod program;
 mod rolling;
+mod round_trips;
 mod tokens;
 mod two_nodes;

@@ -46,6 +46,8 @@ const SETTINGS: &str = "SELECT current_setting('server_version') AS version,
     EXISTS (SELECT FROM pg_settings WHERE name = 'client_connection_check_interval' AND reset_val <> '0') AS checks_all_clients,
     (SELECT string_agg(name, ', ') FROM unnest('{convoke_claims,convoke_checkpoints,convoke_calls,convoke_outbox}'::text[]) AS name
         WHERE NOT has_table_privilege(to_regclass(name), 'DELETE')) AS undeletable,
+    EXISTS (SELECT FROM pg_proc p JOIN pg_class c ON relnamespace = pronamespace WHERE c.oid = to_regclass('convoke_claims')
+        AND proname = 'convoke_commit' AND has_function_privilege(p.oid, 'EXECUTE')) AS has_commit_function,
     (SELECT relnamespace::regnamespace::text FROM pg_class WHERE oid = to_regclass('convoke_claims')) AS schema";
 
 /// The lowest limit on this user's connections, its name, and the connections that count against it.
@@ -87,6 +89,7 @@ pub(super) async fn examine(pool: &PgPool, config: &Config) -> Result<Examined, 
         schema: settings.try_get::<Option<String>, _>("schema")?.map(Into::into),
         has_snapshots: !isolation.starts_with("read "),
         is_pooled: pooling != Pooling::None,
+        has_commit_function: settings.try_get::<bool, _>("has_commit_function")?.into(),
         file: None,
     };
     let mut findings = vec![judge_version(&settings)?];
