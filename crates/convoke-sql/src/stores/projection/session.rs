@@ -26,8 +26,11 @@ const STATE: &str = r"
         + pg_stat_get_xact_tuples_deleted(tgrelid)) FROM pg_trigger WHERE tginitdeferred)";
 
 /// Returns how often each prepared statement has run that may change a setting, or use a custom variable such as `app.tenant`.
+///
+/// The two variables of row security do not count here or in [`VARIABLES`], because each handler's `Tx` sets them anew.
 const STATEMENTS: &str = r"SELECT concat(name, '=', generic_plans + custom_plans) FROM pg_prepared_statements
-    WHERE statement ~* $$^\s*SET\s|set_config|current_setting$$";
+    WHERE statement !~ $$^SELECT set_config\('convoke\.tenant', .1, true\), set_config\('convoke\.caller', .2, true\)\Z$$
+        AND regexp_replace(statement, $$current_setting\('convoke\.(tenant|caller)'$$, '', 'g') ~* $$^\s*SET\s|set_config|current_setting$$";
 
 /// Returns an expression for each custom variable that the schema names. The OIDs are those of `current_setting`, and the
 /// first one of a user's object.
@@ -40,7 +43,8 @@ const VARIABLES: &str = r#"WITH sources (source) AS (
         ) AS trees (tree, owner) WHERE tree::text ~ ':funcid (2077|3294) ')
     ) SELECT concat(string_agg(DISTINCT format($$ || '|' || coalesce(current_setting(%L, true), '')$$, found[1]), ''))
     FROM sources, regexp_matches(source,
-        $$(?:(?:set_config|current_setting)\s*\(\s*'|\mSET\s+(?:LOCAL\s+|SESSION\s+)?"?)(\w+\.[\w.]+)$$, 'gi') AS found"#;
+        $$(?:(?:set_config|current_setting)\s*\(\s*'|\mSET\s+(?:LOCAL\s+|SESSION\s+)?"?)(\w+\.[\w.]+)$$, 'gi') AS found
+    WHERE found[1] NOT IN ('convoke.tenant', 'convoke.caller')"#;
 
 /// The state of a batch's session before its first event.
 pub(super) struct SessionState {
