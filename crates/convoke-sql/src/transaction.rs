@@ -1,4 +1,5 @@
 //! A handler's own transaction, which commits with its outcome and its events.
+mod batch;
 mod commit;
 mod session;
 
@@ -16,7 +17,11 @@ use std::{
 use convoke_core::{
     __private::OpenTransaction,
     BoxFuture, Context,
-    backend::{outbox::Writes, store::StoreError, sync::Mutex},
+    backend::{
+        outbox::{CompletionRecord, Writes},
+        store::StoreError,
+        sync::Mutex,
+    },
 };
 use tokio::{
     task,
@@ -207,6 +212,13 @@ impl<D: SqlDatabase> OpenTransaction for HandlerTransaction<D> {
             connection.discard(error.to_string());
         }
         is_stale
+    }
+
+    fn complete_claims<'a>(
+        &'a self,
+        claims: &'a [CompletionRecord<'a>],
+    ) -> BoxFuture<'a, Result<(), StoreError>> {
+        Box::pin(self.complete_all(claims))
     }
 }
 

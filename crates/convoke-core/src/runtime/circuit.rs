@@ -86,6 +86,11 @@ impl HandlerCircuit {
         if self.is_engaged() { self.state.lock().job_room() } else { None }
     }
 
+    /// Returns `true` if a new message would have to wait for its turn.
+    pub(crate) fn has_queue(&self) -> bool {
+        self.is_engaged() && self.state.lock().has_queue()
+    }
+
     /// The time on a clock that stops while the handler is paused.
     pub(crate) fn clock(&self) -> Instant {
         self.state.lock().clock()

@@ -8,6 +8,7 @@
 //! 4. `RetryLoop` runs the handler whenever its circuit allows. If the retries are exhausted, `DeadLetterWriter` stores the message.
 //!
 //! `ConsumerHandlers::new` turns the kind of subscription into a `Tracking` and a `Policy`. Later steps see only those.
+mod batch_lanes;
 mod checkpoint;
 mod claimed_run;
 mod dead_letter;
@@ -67,6 +68,7 @@ pub(crate) struct ConsumerHandlers {
     order: KeyOrder,
     viewed: republished::ViewedEvents,
     lanes: EventLanes,
+    batches: batch_lanes::BatchLanes,
     retries: RetryLoop,
     dead_letters: DeadLetterWriter,
 }
@@ -122,7 +124,20 @@ impl ConsumerHandlers {
             room: tenant_room::TenantRoom::default(),
         };
         let (order, viewed) = (KeyOrder::default(), republished::ViewedEvents::default());
-        Self { node, subscription, tracking, policy, handlers, order, viewed, lanes, retries, dead_letters }
+        let batches = batch_lanes::BatchLanes::default();
+        Self {
+            node,
+            subscription,
+            tracking,
+            policy,
+            handlers,
+            order,
+            viewed,
+            lanes,
+            batches,
+            retries,
+            dead_letters,
+        }
     }
 
     /// Decodes the message for each of its handlers, and reserves its turn among those of its key. It does not await, because

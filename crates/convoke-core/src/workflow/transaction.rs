@@ -67,6 +67,13 @@ pub trait OpenTransaction: Send + Sync {
     fn discard_if_stale(&self, _error: &(dyn std::error::Error + 'static)) -> bool {
         false
     }
+    /// Completes further claims in the transaction, so that they commit with it. After an error, it must not be committed.
+    fn complete_claims<'a>(
+        &'a self,
+        _claims: &'a [CompletionRecord<'a>],
+    ) -> BoxFuture<'a, Result<(), StoreError>> {
+        Box::pin(async { Err(StoreError::refused("this transaction can commit only one event")) })
+    }
 }
 
 /// A transaction of the handler, or of the named step.

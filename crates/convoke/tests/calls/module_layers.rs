@@ -24,6 +24,7 @@ const RUNTIME: Layers = &[
     &["leading", "tenant"],
     &[
         "about_message",
+        "batch",
         "circuit",
         "claim",
         "context",

@@ -2,6 +2,7 @@
 #![cfg(all(unix, feature = "nats", feature = "postgres", feature = "sqlite"))]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod batches;
 mod dashboard_without_nats;
 mod deployments;
 mod first_start;

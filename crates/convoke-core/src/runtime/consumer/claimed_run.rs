@@ -1,10 +1,13 @@
 //! Runs a handler under a claim, so that it completes once per message: for groups, jobs and replays.
+mod batched;
+
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
 use bytes::Bytes;
+use futures_util::future::Either;
 use tracing::warn;
 
 use super::{
@@ -20,6 +23,7 @@ use crate::{
         circuit::{Stage, TrackedMessage},
         claim::{ClaimEnd, ClaimedMessage, LostLeases, OwnedClaim, Waiter},
         outbox::CommitError,
+        staging::StagedMessages,
     },
     workflow::{self, DeadStage, EndedSteps, WAITED_RETENTION},
 };
@@ -123,7 +127,11 @@ impl<'a> ClaimedRun<'a> {
             waiter: Waiter::Stream,
             lost: &LostLeases::default(),
         };
-        match message.run(|claim| self.run_claimed(claim)).await {
+        let attempt = |claim| match self.joins_batch(&claim) {
+            true => Either::Left(Box::pin(self.run_batched(claim))),
+            false => Either::Right(self.run_claimed(claim)),
+        };
+        match message.run(attempt).await {
             ClaimEnd::Ran(done) => done,
             ClaimEnd::Done(_) => {
                 work.count_repeat();
@@ -187,16 +195,11 @@ impl<'a> ClaimedRun<'a> {
                         StoredOutcome { rejected: false, answer: Bytes::new() }
                     });
                     let retention = steps.as_ref().map(EndedSteps::retention).unwrap_or_default();
-                    let progress = arrived.progress.as_ref().filter(|_| !self.may_have_letter(claim.attempt));
-                    let cover = progress.and_then(|progress| progress.cover(work.shared));
-                    let retention = retention.max(self.retention(cover.is_some()));
-                    claim.commit(&outcome, retention, &staged).await?;
-                    arrived.note_progress(handler, true);
-                    drop(cover);
+                    let done = self.commit(claim, &outcome, retention, &staged).await?;
                     if let Some(steps) = steps {
                         Box::pin(steps.forget(node)).await;
                     }
-                    return Ok(WorkDone::Handled);
+                    return Ok(done);
                 }
             },
             RunsEnded::Waits => {
@@ -207,6 +210,22 @@ impl<'a> ClaimedRun<'a> {
         };
         claim.release().await;
         Ok(done)
+    }
+
+    /// Stores the outcome for at least `retention`, and notes it in the group's record of progress.
+    async fn commit(
+        &self,
+        claim: OwnedClaim<'_>,
+        outcome: &StoredOutcome,
+        retention: Duration,
+        staged: &StagedMessages,
+    ) -> Result<WorkDone, CommitError> {
+        let (work, arrived) = (self.work, &self.work.arrived);
+        let progress = arrived.progress.as_ref().filter(|_| !self.may_have_letter(claim.attempt));
+        let cover = progress.and_then(|progress| progress.cover(work.shared));
+        claim.commit(outcome, retention.max(self.retention(cover.is_some())), staged).await?;
+        arrived.note_progress(work.title(), true);
+        Ok(WorkDone::Handled)
     }
 
     /// Returns `true` if an earlier delivery may have left a dead letter. Its replay asks only the claim, which must then last.
