@@ -6,6 +6,7 @@ use std::{
 };
 
 use convoke_core::backend::{
+    RecentProblems,
     format::NewerRecords,
     sync::Mutex,
     transport::{LogLimit, TransportError, TransportErrorKind, TransportHealth},
@@ -53,6 +54,8 @@ pub(crate) struct TransportVitals {
     awaits_start: AtomicBool,
     limit_log: LogLimit,
     pub(crate) newer_records: NewerRecords,
+    /// The consumers that wait for their record of progress.
+    pub(crate) unloaded: RecentProblems<String, String>,
 }
 
 impl TransportVitals {
@@ -175,7 +178,9 @@ impl TransportVitals {
             ServerStanding::Silent(why) => Some(why.clone()),
             _ => None,
         };
-        silent.into_iter().chain(self.idle_consumer()).chain(self.newer_records.problems()).collect()
+        let unloaded = self.unloaded.shown(|name, why| format!("the consumer {name} is not running: {why}"));
+        let idle = self.idle_consumer().or_else(|| unloaded.into_iter().next());
+        silent.into_iter().chain(idle).chain(self.newer_records.problems()).collect()
     }
 
     fn idle_consumer(&self) -> Option<String> {

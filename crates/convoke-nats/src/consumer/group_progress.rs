@@ -12,6 +12,7 @@ use std::{
 };
 
 use convoke_core::backend::{
+    Shown,
     store::{StoreError, StoreErrorKind},
     transport::{GroupProgress, Position, ProgressRecord, ResumePoint, StreamGap, StreamMark, StreamNotice},
 };
@@ -39,6 +40,10 @@ const CONFLICTS_MAX: u32 = 16;
 /// The longest wait for the claims that are being committed, for the last save, and for noting its failure. A handover
 /// waits for each.
 const CLOSE_MAX: Duration = Duration::from_millis(700);
+/// Health lists a consumer that has waited this long for its record.
+const LOAD_PATIENCE: Duration = Duration::from_secs(3);
+/// How long health shows one failure to load the record. It outlasts the next attempt.
+const FAILURE_SHOWN_FOR: Duration = Duration::from_secs(20);
 
 /// Where a consumer has to read again, because the store has lost its later work.
 #[derive(Debug)]
@@ -114,7 +119,10 @@ pub(super) async fn run_session(
         is_loaded: false,
     };
     let over = consumer.over.as_ref().unwrap_or(&consumer.server.work.leaving).child_token();
-    let unsaved = match over.run_until_cancelled(keeper.open()).await {
+    let label = format!("{group}={part}");
+    let opened = over.run_until_cancelled(keeper.open(&label)).await;
+    consumer.server.health.unloaded.report(label, String::new(), Shown::For(Duration::ZERO));
+    let unsaved = match opened {
         None => return SessionEnd::Left,
         Some(Err(unsaved)) => unsaved,
         Some(Ok(())) => {
@@ -149,15 +157,22 @@ pub(super) async fn run_session(
 
 impl ProgressKeeper<'_> {
     /// Waits until the handlers know the record. A store that rejects it leaves the group to its claims.
-    async fn open(&mut self) -> Result<(), Unsaved> {
-        let mut backoff = ATTACH_BACKOFF;
+    async fn open(&mut self, label: &str) -> Result<(), Unsaved> {
+        let (mut backoff, began) = (ATTACH_BACKOFF, Instant::now());
         loop {
             match self.save().await {
                 Err(Unsaved::Store(error)) if error.kind() == StoreErrorKind::Refused => {
                     warn!(consumer = self.name, %error, "failed to keep a group's progress; its claims are kept longer");
                     return Ok(());
                 }
-                Err(Unsaved::Store(_)) if !self.is_loaded => sleep(backoff.next_pause()).await,
+                Err(Unsaved::Store(error)) if !self.is_loaded => {
+                    if began.elapsed() >= LOAD_PATIENCE {
+                        let (health, why) =
+                            (&self.consumer.server.health, format!("failed to load its progress: {error}"));
+                        health.unloaded.report(label.to_owned(), why, Shown::For(FAILURE_SHOWN_FOR));
+                    }
+                    sleep(backoff.next_pause()).await;
+                }
                 Err(Unsaved::Store(_)) => return Ok(()),
                 other => return other,
             }
@@ -292,6 +307,9 @@ impl ProgressKeeper<'_> {
             let lost =
                 consumer.confirmed_loss(&stream, ResumePoint::new(newest.position, Some(newest))).await;
             lost_from = lost.map_err(|error| consumer.failed(&error))?;
+        } else {
+            // The stream was empty at the last save, so nothing shows whether its positions still mean the same events.
+            record.forget_from(1);
         }
         if let Some(lost) = lost_from {
             record.forget_from(lost);

@@ -9,7 +9,10 @@ use std::{
 
 use convoke::{
     App, Config, Event, Failure, Handled, Node, State, handler, nats,
-    sql::{Tx, sqlx::Postgres},
+    sql::{
+        Tx,
+        sqlx::{self, Postgres},
+    },
 };
 use convoke_testing::{eventually_within, servers::NatsServer};
 use futures_util::TryStreamExt as _;
@@ -252,6 +255,26 @@ async fn a_group_does_lost_work_again_although_it_could_not_save_its_progress_si
     let _node = ledger.start(books()).await;
     ledger.counts("SELECT count(*) FROM entries WHERE who = 'group'", 10).await;
     ledger.has_each_once("group", (0..10).map(|row| row / 2)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn health_names_a_consumer_that_cannot_load_its_progress() {
+    let Some(ledger) = Ledger::open("locked progress").await else { return };
+    let node = ledger.start(books()).await;
+    handle(&ledger, 0..5).await;
+    let shows = async |is_shown: bool| {
+        eventually_within(PATIENCE, "health follows the consumers", async || {
+            node.health().await.to_string().contains("failed to load its progress") == is_shown
+        })
+        .await;
+    };
+    let mut lock = ledger.pool.begin().await.unwrap();
+    sqlx::raw_sql("LOCK convoke_checkpoints").execute(&mut *lock).await.unwrap();
+    rewind(&ledger).await; // so that the consumers attach again
+    shows(true).await;
+    lock.rollback().await.unwrap();
+    shows(false).await;
+    handle(&ledger, 5..10).await;
 }
 
 /// How often each handler has completed each number. While `holds` is set, the first event does not complete.

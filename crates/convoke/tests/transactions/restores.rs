@@ -49,6 +49,34 @@ async fn a_node_handles_new_events_after_nats_is_restored_from_a_backup() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_group_skips_no_event_of_a_new_stream_after_nats_was_restored_with_an_empty_one() {
+    const SAVED: &str = "SELECT count(*) FROM convoke_checkpoints JOIN old_checkpoints AS old USING (scope)
+        WHERE scope LIKE '%:progress:%' AND convoke_checkpoints.version = old.version";
+    let Some(mut ledger) = Ledger::open("empty stream restored").await else { return };
+    ledger.nats_config.group_ranges = Some(1);
+    ledger.config.leave_timeout = Duration::from_secs(5);
+    let (app, backup) = (|| App::new("ledger").function(in_group), tempfile::tempdir().unwrap());
+    let node = ledger.start(app()).await;
+    ledger.post(0..3).await;
+    ledger.has_each_once("group", 0..3).await;
+    ledger.jetstream().await.get_stream(EVENTS).await.unwrap().purge().await.unwrap();
+    copy_while_stopped(&ledger, &ledger.nats.data_dir(), backup.path()).await;
+    ledger.post(3..4).await;
+    ledger.has_each_once("group", 0..4).await;
+    node.stop().await;
+    copy_while_stopped(&ledger, backup.path(), &ledger.nats.data_dir()).await;
+    ledger.run(BACK_UP).await;
+    let node = ledger.start(app()).await;
+    ledger.counts(SAVED, 0).await;
+    node.stop().await;
+
+    ledger.jetstream().await.delete_stream(EVENTS).await.unwrap();
+    ledger.post(4..8).await;
+    let _node = ledger.start(app()).await;
+    ledger.has_each_once("group", 0..8).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_running_node_with_a_busy_handler_and_a_view_follows_a_restore_of_nats() {
     let Some(ledger) = Ledger::open("nats restored under a node").await else { return };
     let (viewed, backup) = (Viewed::default(), tempfile::tempdir().unwrap());
