@@ -27,7 +27,7 @@ use std::{
 
 use futures_util::{
     FutureExt,
-    future::{join, join_all},
+    future::{join_all, join3},
 };
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
@@ -486,7 +486,7 @@ impl Transport for InProcess {
                 // A row that stays is delivered again, and finds its claim completed.
                 let _ = timeout_at(
                     deadline.max(Instant::now() + LAST_DELETE_MIN),
-                    join(table.tasks.rest(), table.write_deferred()),
+                    join3(table.tasks.rest(), table.write_deferred(), table.leave_peers()),
                 )
                 .await;
             }
@@ -515,6 +515,10 @@ impl Transport for InProcess {
 
     fn health(&self) -> TransportHealth {
         TransportHealth::Up
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        self.table().map(|table| table.stalls.shown(|_, problem| problem.clone())).unwrap_or_default()
     }
 
     fn broker_time(&self) -> Option<SystemTime> {

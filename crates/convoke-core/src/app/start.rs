@@ -260,7 +260,7 @@ async fn prepare_stores(
     if !plan.groups.is_empty() {
         inner.transport.prepare_groups(&GroupPlan { is_trial: true, ..plan.clone() }).await?;
     }
-    let is_responsive = check_waiting_events(inner).await?;
+    let is_responsive = check_waiting_events(inner, plan).await?;
     read_models::prepare(inner).await?;
     let mut pairing = match &inner.pairing {
         Some(pairing) => pairing.start().await?,

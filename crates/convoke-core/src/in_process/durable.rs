@@ -7,6 +7,7 @@ mod delayed;
 mod forward;
 mod letters;
 mod parking;
+mod peers;
 mod reader;
 mod rows;
 mod startup;
@@ -33,12 +34,14 @@ use crate::{
         stores::Stores,
         transport::{NodeIdentity, Outgoing, Receipt, Subscription, TransportError, TransportErrorKind},
     },
-    base::{clock::unix_ms, log_limit::LogLimit, sync::Mutex},
+    base::{clock::unix_ms, log_limit::LogLimit, recent_problems::RecentProblems, sync::Mutex},
     config::Config,
     message::{codec::Codec, payload::Payload},
 };
 use deferred::DeferredWrites;
 pub(super) use letters::TableLetters;
+use peers::ServiceGroups;
+use reader::Stall;
 use rows::{GROUP, JOB, TIMER, message_row, time};
 pub(crate) use startup::{check_waiting_events, prepare_waiting_work};
 use writer::RowWriter;
@@ -72,8 +75,7 @@ pub(super) struct DurableBus {
     writer: RowWriter,
     deferred: Mutex<DeferredWrites>,
     deferred_turn: tokio::sync::Mutex<()>,
-    /// The queues of this node's groups, by wire name.
-    groups: Mutex<HashMap<&'static str, BTreeSet<String>>>,
+    groups: Mutex<ServiceGroups>,
     /// Wakes the reader of each queue that this node reads.
     readers: Mutex<HashMap<String, Arc<Notify>>>,
     /// Asks for a poll before its time.
@@ -83,6 +85,8 @@ pub(super) struct DurableBus {
     /// The rows that handlers have.
     pub(super) in_flight: PendingWork,
     failures: LogLimit,
+    /// What keeps rows from their handlers, for health.
+    pub(super) stalls: RecentProblems<Stall, String>,
 }
 
 impl DurableBus {
@@ -107,20 +111,19 @@ impl DurableBus {
                 tasks: PendingWork::default(),
                 in_flight: PendingWork::default(),
                 failures: LogLimit::default(),
+                stalls: RecentProblems::default(),
             })),
         }
     }
 
     /// Stores the events with these names for a group from now on.
     pub(super) fn add_group(&self, group: &str, names: &[&'static str]) {
-        let mut groups = self.groups.lock();
-        for name in names {
-            groups.entry(name).or_default().insert(format!("{GROUP}{group}"));
-        }
+        let names = names.iter().map(|name| (*name).to_owned());
+        self.groups.lock().own.entry(format!("{GROUP}{group}")).or_default().extend(names);
     }
 
     pub(super) fn has_group_for(&self, name: &str) -> bool {
-        self.groups.lock().contains_key(name)
+        self.groups.lock().queues_for(name).next().is_some()
     }
 
     /// Uses up a row number. The table cannot be asked for its highest, because settled rows are gone.
@@ -135,7 +138,10 @@ impl DurableBus {
 
     /// Stores one row for each group that handles the event.
     pub(super) async fn publish(&self, event: &Outgoing, by: Instant) -> Result<(), TransportError> {
-        let Some(queues) = self.groups.lock().get(event.name).cloned() else { return Ok(()) };
+        let queues: BTreeSet<_> = self.groups.lock().queues_for(event.name).cloned().collect();
+        if queues.is_empty() {
+            return Ok(());
+        }
         let row = message_row(self.encoded(event.clone())?)?;
         self.append(queues.into_iter().map(|queue| QueueRow { queue, ..row.clone() }).collect(), by)
             .await

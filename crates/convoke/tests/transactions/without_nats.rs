@@ -1,5 +1,6 @@
 //! A service with a database and no broker keeps its waiting work. Dropping a node stands for a kill.
 mod moving;
+mod two_versions;
 
 use std::{
     sync::{
@@ -334,6 +335,23 @@ async fn a_locked_database_fails_an_enqueue_with_its_cause_and_stores_nothing() 
     eventually_within(PATIENCE, "it recovers", async || node.mediator().enqueue(Work(0)).await.is_ok()).await;
     shop.counts(WAITING, 0).await;
     shop.has_done_once(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn health_reports_a_table_that_fails_and_a_row_that_is_unreadable() {
+    let shop = Shop::sqlite().await;
+    let node = shop.start(&World::open()).await;
+    let run = async |statement: &'static str| shop.database.execute(query(statement)).await.unwrap();
+    let shows = async |text: &str| {
+        eventually_within(PATIENCE, text, async || node.health().await.to_string().contains(text)).await;
+    };
+    node.mediator().enqueue(Work(0)).after(HOUR).await.unwrap();
+    run("ALTER TABLE convoke_queue RENAME TO away").await;
+    shows("failed to look for work in `convoke_queue`").await;
+    run("ALTER TABLE away RENAME TO convoke_queue").await;
+    eventually_within(PATIENCE, "it recovers", async || node.health().await.to_string() == "ready").await;
+    run("UPDATE convoke_queue SET due = 1, message = x'ff00'").await;
+    shows("skipped row").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

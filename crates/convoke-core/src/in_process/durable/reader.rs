@@ -30,7 +30,7 @@ use crate::{
         store::{Claim, ClaimHolder, ClaimKey, Claimed},
         transport::{Consume, ConsumeSpec, InFlightWindow, Position, Settled, Subscription, TransportError},
     },
-    base::clock::unix_ms,
+    base::{clock::unix_ms, recent_problems::Shown},
     in_process::{consumer::begin, dead_letters::KEEP, member::BusMembership},
 };
 
@@ -44,6 +44,15 @@ pub(super) const LOOK_AHEAD_MS: u64 = 1000;
 const TIMER_STEP_MS: u64 = 20;
 /// The pause after a failed call, and before a message that was handed back is read again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// What has failed.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::in_process) enum Stall {
+    Poll,
+    Queue(String),
+    /// Its reader does not try it again.
+    Row,
+}
 
 struct QueueReader {
     bus: Arc<DurableBus>,
@@ -122,19 +131,29 @@ impl DurableBus {
         });
     }
 
+    fn report(&self, stall: Stall, problem: String) {
+        self.stalls.report(stall, problem, Shown::UntilCleared(Duration::ZERO));
+    }
+
     /// Wakes the readers whose queues have work. One statement serves all of them.
     async fn poll(self: Arc<Self>, membership: Arc<BusMembership>) {
         let polling = async {
             let mut unread = HashMap::<String, u64>::new();
             loop {
                 let heads = self.write_deferred().and_then(|()| self.settings.store.heads(&self.scope)).await;
-                let heads = heads.inspect_err(|error| debug!(%error, "failed to look for waiting work"));
+                match &heads {
+                    Ok(_) => self.stalls.clear(|stall| *stall == Stall::Poll),
+                    Err(error) => self
+                        .report(Stall::Poll, format!("failed to look for work in `convoke_queue`: {error}")),
+                }
                 let before = std::mem::take(&mut unread);
                 for (queue, _) in heads.iter().flatten().filter(|(_, due)| *due <= unix_ms() + LOOK_AHEAD_MS)
                 {
                     if let Some(reader) = self.readers.lock().get(queue) {
                         reader.notify_one();
-                    } else if [JOB, TIMER, GROUP].iter().any(|kind| queue.starts_with(kind)) {
+                    } else if [JOB, TIMER, GROUP].iter().any(|kind| queue.starts_with(kind))
+                        && !self.groups.lock().is_left_to_another(queue)
+                    {
                         let polls = before.get(queue).map_or(1, |polls| polls + 1);
                         unread.insert(queue.clone(), polls);
                         if polls == UNREAD_POLLS {
@@ -192,8 +211,11 @@ impl QueueReader {
                 if let Some(calls) = self.bus.failures.count() {
                     warn!(queue = self.queue, calls, %error, "failed to use a queue in the database; retrying");
                 }
+                let problem = format!("failed to use `{}` in `convoke_queue`: {error}", self.queue);
+                self.bus.report(Stall::Queue(self.queue.clone()), problem);
                 sleep(RETRY_PAUSE).await;
             }
+            self.bus.stalls.clear(|stall| matches!(stall, Stall::Queue(queue) if *queue == self.queue));
         }
     }
 
@@ -221,7 +243,9 @@ impl QueueReader {
         let has_jobs = self.queue.starts_with(JOB) || self.queue.starts_with(TIMER);
         let wanted = self.names.first().filter(|_| has_jobs).and_then(|name| self.consume.job_room(name));
         let limit = self.room().min(PAGE_MAX).min(wanted.unwrap_or(usize::MAX));
-        if limit == 0 {
+        if limit == 0
+            || self.queue.starts_with(GROUP) && self.bus.groups.lock().is_left_to_another(&self.queue)
+        {
             return Ok(None); // the poll asks again
         }
         // The time is taken first, so that a job which was cancelled before it was due is not among the rows.
@@ -242,6 +266,9 @@ impl QueueReader {
             self.taken.insert(row.number);
             if let Err(error) = self.hand_over(row) {
                 error!(queue = self.queue, number = row.number, %error, "skipping an unreadable row; it stays in the table");
+                let problem =
+                    format!("skipped row {}: {error}; repair or delete it, and restart", row.number);
+                self.bus.report(Stall::Row, problem);
             }
         }
         Ok(continues_after(&page, limit).map(|_| Instant::now()))

@@ -9,14 +9,15 @@ use tracing::{info, warn};
 
 use super::{
     forward::{Pass, RowForwarder},
-    rows::GROUP,
+    rows::{GROUP, time},
     scope_of,
 };
 use crate::{
     backend::{
-        queue::{PAGE_MAX, RowQuery},
+        queue::{PAGE_MAX, QueueRow, RowQuery},
         transport::{GroupPlan, TransportErrorKind},
     },
+    in_process::InProcess,
     message::{MessageKind, start_error::Error},
     runtime::node::NodeInner,
 };
@@ -27,11 +28,13 @@ const LOOK_MAX: Duration = Duration::from_secs(2);
 const MOVE_PATIENCE: Duration = Duration::from_secs(30);
 /// An estimate of the bytes that a stream adds to each event.
 const EVENT_OVERHEAD: u64 = 256;
+/// The age from which the claims of an event may expire before it has moved. See `InProcess::group_retention`.
+const EVENT_AGE_MAX: Duration = Duration::from_hours(6 * 24);
 
-/// Fails if the stream might drop waiting events before their groups read them. Returns `false` if the database is too slow.
+/// Fails if moving the waiting events might lose or repeat some. Returns `false` if the database is too slow.
 ///
 /// It precedes the pairing, so that the service can start again without its broker.
-pub(crate) async fn check_waiting_events(node: &NodeInner) -> Result<bool, Error> {
+pub(crate) async fn check_waiting_events(node: &NodeInner, plan: &GroupPlan) -> Result<bool, Error> {
     let store = node.stores.outbox.as_ref().and_then(|outbox| outbox.queues());
     let Some((store, limit)) = store.zip(node.transport.event_stream_size()) else { return Ok(true) };
     let (scope, mut after, mut bytes, mut previous) = (scope_of(&node.identity), 0, 0, None);
@@ -40,6 +43,7 @@ pub(crate) async fn check_waiting_events(node: &NodeInner) -> Result<bool, Error
         let Ok(page) = timeout(LOOK_MAX, read).await else { return Ok(false) };
         let Some(page) = page.ok().filter(|page| !page.is_empty()) else { return Ok(true) };
         after = page[page.len() - 1].number;
+        page.iter().try_for_each(|row| check_age(row, plan))?;
         // An event has a row for each group, and is stored once.
         let events = page.iter().filter(|row| row.queue.starts_with(GROUP));
         let events = events.filter(|row| previous.replace(row.id) != Some(row.id));
@@ -48,6 +52,19 @@ pub(crate) async fn check_waiting_events(node: &NodeInner) -> Result<bool, Error
     Err(Error::start(format!(
         "the events that wait in the database take over half of the stream's {limit} bytes, so moving them could lose some: \
          run the service without NATS until its groups have handled them, or raise `events.stream_bytes_max`"
+    )))
+}
+
+/// A moved event reaches every group, and only their claims show which have handled it.
+fn check_age(row: &QueueRow, plan: &GroupPlan) -> Result<(), Error> {
+    let is_old = time(row.stored).elapsed().is_ok_and(|age| age > EVENT_AGE_MAX);
+    let Some(waiting) = row.queue.strip_prefix(GROUP).filter(|_| is_old) else { return Ok(()) };
+    let other = plan.groups().find(|(stored, _, names)| *stored != waiting && names.contains(&&*row.name));
+    let Some((_, other, _)) = other else { return Ok(()) };
+    Err(Error::start(format!(
+        "events have waited in the database for the group `{waiting}` for over six days, so moving them could repeat them in \
+         `{other}`: run the service without NATS until they are handled, or delete the rows of `convoke_queue` whose `queue` \
+         is '{GROUP}{waiting}'"
     )))
 }
 
@@ -63,6 +80,11 @@ pub(crate) async fn prepare_waiting_work(
         let Some(store) = store else { return Ok(()) };
         let (scope, node, plan) = (scope_of(&node.identity), node.clone(), plan.clone());
         return move_all(RowForwarder { store, scope, node, plan }, is_responsive, tasks).await;
+    }
+    if let Some(table) = node.transport.in_process().and_then(InProcess::table)
+        && !node.stores.inbox.has_one_writer()
+    {
+        table.join_peers(node.stores.inbox.clone(), tasks).await;
     }
     let has_commands = node.endpoints.values().any(|endpoint| endpoint.info.kind == MessageKind::Command);
     let is_affected = node.transport.test_clock().is_none() && (has_commands || !plan.groups.is_empty());

@@ -1,7 +1,7 @@
 //! The move to NATS loses nothing to the broker's limits, and repeats nothing.
 use std::sync::atomic::Ordering;
 
-use convoke::{Event, Handled, Node, State, handler, nats};
+use convoke::{Event, Handled, Node, State, handler, nats, sql::sqlx::query};
 use convoke_testing::servers::NatsServer;
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
@@ -47,6 +47,22 @@ async fn a_start_fails_and_moves_nothing_if_the_waiting_events_may_not_fit_the_s
     let error = app.start().await.unwrap_err();
     assert!(error.to_string().contains("or raise `events.stream_bytes_max`"), "{error}");
     assert_eq!(shop.count(WAITING).await, 20);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_fails_if_another_group_may_have_forgotten_a_waiting_event() {
+    const OF_REMOVED_GROUP: &str =
+        "UPDATE convoke_queue SET queue = 'group:removed', stored_at = stored_at - 8 * 86400000";
+    let Some((shop, server)) = servers().await else { return };
+    let node = shop.start(&World::default()).await;
+    node.mediator().publish(Moved { key: "a".into(), number: 1 }).await.unwrap();
+    drop(node);
+    shop.database.execute(query(OF_REMOVED_GROUP)).await.unwrap();
+
+    let transport = nats::Transport::connect(server.url()).await.unwrap();
+    let error = shop.app("shop", &World::open()).transport(transport).start().await.unwrap_err();
+    assert!(error.to_string().contains("could repeat them in `followers`"), "{error}");
+    assert_eq!(shop.count(WAITING).await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
