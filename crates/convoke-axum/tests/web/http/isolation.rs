@@ -77,7 +77,8 @@ async fn payments(State(mediator): State<Mediator>) -> Result<Response, ProblemD
 }
 
 async fn sign_in(request: Parts) -> Result<Caller, ProblemDetails> {
-    let (tenant, user) = request.headers["x-user"].to_str().unwrap().split_once(' ').unwrap();
+    let (tenant, user) =
+        request.headers["x-user"].to_str().expect("it works").split_once(' ').expect("it works");
     Ok(Caller::new(user).with_tenant(tenant))
 }
 
@@ -128,18 +129,18 @@ struct World {
 }
 
 async fn letters_of(mediator: &Mediator) -> BTreeSet<u64> {
-    let (letters, all) = (mediator.dead_letters().unwrap(), DeadLetterFilter::all());
-    let page = letters.list(&all, 0, 100, Instant::now() + HOUR).await.unwrap();
+    let (letters, all) = (mediator.dead_letters().expect("it works"), DeadLetterFilter::all());
+    let page = letters.list(&all, 0, 100, Instant::now() + HOUR).await.expect("it works");
     page.letters.iter().map(|stored| stored.number).collect()
 }
 
 async fn workflows_of(mediator: &Mediator) -> BTreeSet<String> {
-    let page = mediator.jobs().waiting(None, 0, 100).await.unwrap();
+    let page = mediator.jobs().waiting(None, 0, 100).await.expect("it works");
     page.workflows.into_iter().map(|job| job.key).collect()
 }
 
 fn get_as(name: &str, path: &str) -> Request {
-    Request::get(path).header("x-user", name).body(Body::empty()).unwrap()
+    Request::get(path).header("x-user", name).body(Body::empty()).expect("it works")
 }
 
 fn post_as(name: &str, path: &str, key: &str) -> Request {
@@ -163,7 +164,7 @@ impl World {
         }
         for tenant in ["acme", "globex"] {
             let mediator = world.app.with_header("tenant", tenant);
-            let payments = mediator.live::<Paid>("2").unwrap().map(drop).boxed();
+            let payments = mediator.live::<Paid>("2").expect("it works").map(drop).boxed();
             world.actors.push(Actor { tenant, user: None, mediator, payments });
         }
         world
@@ -173,9 +174,10 @@ impl World {
         let (mediator, name) =
             (self.app.with_caller(Caller::new(user).with_tenant(tenant)), format!("{tenant} {user}"));
         let known = workflows_of(&self.app).await;
-        mediator.enqueue(Checkout).idempotency_key("k").await.unwrap();
-        mediator.enqueue(Break).await.unwrap();
-        let delayed = mediator.enqueue(Who {}).idempotency_key("later").after(HOUR).await.unwrap().id;
+        mediator.enqueue(Checkout).idempotency_key("k").await.expect("it works");
+        mediator.enqueue(Break).await.expect("it works");
+        let delayed =
+            mediator.enqueue(Who {}).idempotency_key("later").after(HOUR).await.expect("it works").id;
         let accepted = send(&self.router, post_as(&name, "/jobs", &format!("{tenant}-{user}"))).await;
         assert_eq!(accepted.status, StatusCode::ACCEPTED);
         self.app.settled().await;
@@ -192,7 +194,7 @@ impl World {
             is_delayed: true,
             has_letter: true,
         });
-        let live = self.router.clone().oneshot(get_as(&name, "/payments")).await.unwrap();
+        let live = self.router.clone().oneshot(get_as(&name, "/payments")).await.expect("it works");
         let has_data =
             |chunk: Result<axum::body::Bytes, _>| async { chunk.ok()?.starts_with(b"data").then_some(()) };
         let payments = live.into_body().into_data_stream().filter_map(has_data).boxed();
@@ -212,13 +214,19 @@ impl World {
     async fn inspect(&self, actor: &Actor, work: &Work) {
         let (mediator, owns) = (&actor.mediator, actor.owns(work));
         assert_eq!(mediator.jobs().report(CHECKOUT, &work.workflow).await.is_ok(), owns);
-        let (_, stored_key) = work.workflow.split_once('/').unwrap();
-        assert_eq!(mediator.job::<Checkout>(stored_key).state().await.unwrap() != JobState::Unknown, owns);
-        let (letters, by) = (mediator.dead_letters().unwrap(), Instant::now() + HOUR);
-        assert_eq!(letters.show(work.letter, by).await.unwrap().is_some(), owns && work.has_letter);
+        let (_, stored_key) = work.workflow.split_once('/').expect("it works");
+        assert_eq!(
+            mediator.job::<Checkout>(stored_key).state().await.expect("it works") != JobState::Unknown,
+            owns
+        );
+        let (letters, by) = (mediator.dead_letters().expect("it works"), Instant::now() + HOUR);
+        assert_eq!(letters.show(work.letter, by).await.expect("it works").is_some(), owns && work.has_letter);
         if !owns {
-            assert!(!letters.replay(work.letter, by).await.unwrap());
-            assert_eq!(letters.replay_on(work.letter, None, by).await.unwrap(), ReplayOutcome::NotFound);
+            assert!(!letters.replay(work.letter, by).await.expect("it works"));
+            assert_eq!(
+                letters.replay_on(work.letter, None, by).await.expect("it works"),
+                ReplayOutcome::NotFound
+            );
             assert!(mediator.job::<Checkout>(stored_key).cancel().await.is_err());
         }
         let Some(user) = actor.user else { return };
@@ -242,13 +250,16 @@ impl World {
                 self.works[index].is_waiting &= !owns;
             }
             Action::CancelDelayed => {
-                assert_eq!(mediator.cancel(work.delayed).await.unwrap(), owns && work.is_delayed);
+                assert_eq!(mediator.cancel(work.delayed).await.expect("it works"), owns && work.is_delayed);
                 self.works[index].is_delayed &= !owns;
             }
             Action::DiscardLetter => {
-                let discarded =
-                    mediator.dead_letters().unwrap().discard(work.letter, Instant::now() + HOUR).await;
-                assert_eq!(discarded.unwrap(), owns && work.has_letter);
+                let discarded = mediator
+                    .dead_letters()
+                    .expect("it works")
+                    .discard(work.letter, Instant::now() + HOUR)
+                    .await;
+                assert_eq!(discarded.expect("it works"), owns && work.has_letter);
                 self.works[index].has_letter &= !owns;
             }
             Action::Operate => {
@@ -260,18 +271,18 @@ impl World {
                 ];
                 assert_eq!(errors.map(|error| error.unwrap_err().kind()), [JobAdminErrorKind::Forbidden; 4]);
                 assert!(mediator.node_reports().await.is_empty());
-                assert!(mediator.as_operator().pauses().list().await.unwrap().is_empty());
+                assert!(mediator.as_operator().pauses().list().await.expect("it works").is_empty());
             }
             Action::Repeat => {
                 let Some(user) = actor.user else { return };
                 let name = format!("{} {user}", actor.tenant);
-                assert_eq!(mediator.send(Who {}).idempotency_key("sent").await.unwrap(), name);
+                assert_eq!(mediator.send(Who {}).idempotency_key("sent").await.expect("it works"), name);
                 assert_eq!(send(&self.router, post_as(&name, "/who", "posted")).await.json(), name.as_str());
             }
             // A tenant's users share its events.
             Action::Publish => {
                 let tenant = actor.tenant;
-                mediator.publish(Paid { order: 2 }).await.unwrap();
+                mediator.publish(Paid { order: 2 }).await.expect("it works");
                 self.app.settled().await;
                 for reader in &mut self.actors {
                     assert_eq!(
@@ -289,8 +300,8 @@ impl World {
 #[tokio::test(start_paused = true)]
 async fn no_tenant_or_user_sees_or_changes_what_is_anothers() {
     use Action::{CancelDelayed, CancelWorkflow, DiscardLetter, Inspect, List, Operate, Publish, Repeat};
-    let seed =
-        std::env::var(SEED_VARIABLE).map_or(Uuid::now_v7().as_u64_pair().1, |seed| seed.parse().unwrap());
+    let seed = std::env::var(SEED_VARIABLE)
+        .map_or(Uuid::now_v7().as_u64_pair().1, |seed| seed.parse().expect("it works"));
     println!("to repeat: {SEED_VARIABLE}={seed} cargo test no_tenant_or_user_sees");
     let mut world = World::start().await;
     let actions = [List, Inspect, CancelWorkflow, CancelDelayed, DiscardLetter, Operate, Repeat, Publish];

@@ -226,15 +226,9 @@ impl<'a, M: Message> Call<'a, M> {
             }
             let Err(error) = &outcome else { return observed.end((outcome, replayed)) };
             now = Instant::now() + backoff.next_pause();
-            let may_repeat = may_repeat::<M>(error, unknown.is_some(), repeats);
+            let may_repeat = may_repeat::<M>(error, unknown.is_some(), repeats, (deadline - now, left));
             let free = matches!(error, SendError::NotReady); // refused at a look: asking again multiplies no overload
-            // After a refusal just before the deadline, a repeat's reply would be late, and hide that nothing ran.
-            let is_refused = matches!(error, SendError::Overloaded) && unknown.is_none();
-            let needed = if is_refused { reply_margin(left) } else { Duration::ZERO };
-            if !may_repeat
-                || now + needed >= deadline
-                || !(free || repeat_withdrawn || node.budget.withdraw())
-            {
+            if !may_repeat || !(free || repeat_withdrawn || node.budget.withdraw()) {
                 return observed.end(match unknown {
                     // that the last attempt did not run says nothing of the one before it
                     Some(unknown) if error.executed() == Executed::No => (Err(unknown), false),
@@ -366,8 +360,17 @@ fn outgoing<M: Message>(
 }
 
 /// `unknown`: whether an earlier attempt may have run. Its outcome is asked for until the deadline.
-fn may_repeat<M: Message>(error: &SendError<M::Error>, unknown: bool, repeats: u32) -> bool {
+/// A repeat would have the time `left`, and the last attempt `had` more.
+fn may_repeat<M: Message>(
+    error: &SendError<M::Error>,
+    unknown: bool,
+    repeats: u32,
+    (left, had): (Duration, Duration),
+) -> bool {
     match error {
+        _ if left.is_zero() => false,
+        // After a refusal just before the deadline, a repeat's reply would be late, and hide that nothing ran.
+        SendError::Overloaded if !unknown && left <= reply_margin(had) => false,
         SendError::NoHandler | SendError::Overloaded | SendError::Unavailable(_) if unknown => true,
         SendError::NotReady => true, // another node answers, or this one as soon as its views are whole
         SendError::NoHandler | SendError::Overloaded => repeats < REPEATS_MAX,
