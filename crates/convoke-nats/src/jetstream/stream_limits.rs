@@ -27,9 +27,11 @@ impl StreamLimits {
         let number = |setting: &str| stream[setting].as_u64().unwrap_or(0);
         if stream["name"] == names.stream(StreamSource::Events) {
             self.event_age_nanos.store(number("max_age"), Relaxed);
-            self.is_replicated.store(number("num_replicas") > 1, Relaxed);
+            let is_replicated = number("num_replicas") > 1;
+            self.is_replicated.store(is_replicated, Relaxed);
             // The version is that of the stream's leader, which need not be the connected server.
-            let is_safe = stream["metadata"]["_nats.ver"].as_str().is_some_and(has_safe_batches);
+            let version = stream["metadata"]["_nats.ver"].as_str();
+            let is_safe = version.is_some_and(|version| has_safe_batches(version, is_replicated));
             self.takes_batches.store(is_safe && stream["allow_atomic"] == true, Relaxed);
         } else if stream["name"] == names.dead_stream() {
             self.dead_letter_age_nanos.store(number("max_age"), Relaxed);
@@ -57,10 +59,12 @@ impl StreamLimits {
     }
 }
 
-/// In earlier versions, an atomic batch can deadlock the stream, or crash a replica that is catching up.
-fn has_safe_batches(version: &str) -> bool {
+/// In earlier versions, an atomic batch can deadlock the stream, or crash a replica that is catching up. Before 2.15, a
+/// stream with one replica acknowledges a batch although it has dropped some of its messages, as at an account's storage limit.
+fn has_safe_batches(version: &str, is_replicated: bool) -> bool {
     let numbers: Vec<u64> = version.split('.').map_while(|part| part.parse().ok()).collect();
     match numbers[..] {
+        [major, minor, _] if !is_replicated => [major, minor] >= [2, 15],
         [2, 12, patch] => patch >= 12,
         [major, minor, patch] => [major, minor, patch] >= [2, 14, 3],
         _ => false,
@@ -73,7 +77,9 @@ mod tests {
 
     #[test]
     fn only_releases_with_the_fixes_get_batches() {
-        assert_eq!(["2.12.12", "2.14.3", "2.15.0", "3.0.0"].map(has_safe_batches), [true; 4]);
-        assert_eq!(["2.12.3", "2.12.11", "2.14.2", "2.14.3-RC.1", ""].map(has_safe_batches), [false; 5]);
+        let safe = |version| [false, true].map(|is_replicated| has_safe_batches(version, is_replicated));
+        assert_eq!(["2.15.0", "3.0.0"].map(safe), [[true; 2]; 2]);
+        assert_eq!(["2.12.12", "2.14.3", "2.14.5"].map(safe), [[false, true]; 3]);
+        assert_eq!(["2.12.3", "2.12.11", "2.14.2", "2.14.3-RC.1", ""].map(safe), [[false; 2]; 5]);
     }
 }
