@@ -116,7 +116,9 @@ async fn an_erasure_reaches_every_version_and_paused_group_and_names_what_it_can
             client.publish(reply, report.clone()).await.unwrap();
         }
     });
-    run(&server, &["erase", "--key", "ann", "--yes"]).ended(1).said(&["l0", "nothing was changed"]);
+    run(&server, &["erase", "--key", "ann", "--service", "lobby", "--yes"])
+        .ended(1)
+        .said(&["l0", "nothing was changed"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -37,6 +37,8 @@ impl RunEffects {
                 // How many times of a schedule come meanwhile is no effect of the message.
                 Effect::Enqueued(stored) if stored.name.starts_with("ticks.") => {}
                 Effect::Enqueued(stored) => effects.add("enqueued", stored),
+                // A workflow's steps are kept for its history after its outcome, so a crash can lose them.
+                Effect::Completed { key, .. } if key.scope.ends_with(":finished-steps") => {}
                 Effect::Completed { key, outcome } => {
                     effects.outcomes.insert(key.scope.clone(), shown(outcome));
                 }

@@ -170,7 +170,7 @@ impl Office {
         }
         sign("late").await;
         eventually_within(SOON, "both events are stored", async || {
-            let reports = self.acme.node_reports().await;
+            let reports = self.acme.as_operator().node_reports().await;
             let handlers = reports.iter().flat_map(|report| &report.handlers);
             handlers.filter(|handler| handler.message == "office.signed.v1").any(|handler| handler.runs >= 2)
         })

@@ -65,6 +65,9 @@ impl OutboxStore for Planted<dyn OutboxStore> {
     fn slots(&self) -> u16 {
         self.inner.slots()
     }
+    fn slots_to_sweep<'a>(&'a self, outbox: &'a RelaySettings) -> Reply<'a, Vec<u16>> {
+        self.inner.slots_to_sweep(outbox)
+    }
     fn tag(&self, routing: RoutingKey<'_>) -> Option<String> {
         self.inner.tag(routing)
     }
