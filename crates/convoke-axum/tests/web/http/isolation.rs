@@ -269,7 +269,10 @@ impl World {
                     mediator.pauses().list().await.map(drop),
                     mediator.jobs().run_schedule("nightly", Uuid::nil()).await.map(drop),
                 ];
-                assert_eq!(errors.map(|error| error.unwrap_err().kind()), [JobAdminErrorKind::Forbidden; 4]);
+                assert_eq!(
+                    errors.map(|error| error.expect_err("it is forbidden").kind()),
+                    [JobAdminErrorKind::Forbidden; 4]
+                );
                 assert!(mediator.node_reports().await.is_empty());
                 assert!(mediator.as_operator().pauses().list().await.expect("it works").is_empty());
             }
