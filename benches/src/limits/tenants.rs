@@ -27,7 +27,7 @@ const QUIET_PAUSE: Duration = Duration::from_millis(120);
 const STARTED_WITHIN: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Clone, Serialize, Deserialize, Command)]
-#[command(name = "bench.send-mail.v1")]
+#[command(name = "bench.send-tenant-mail.v1")]
 struct SendMail {
     is_measured: bool,
 }
