@@ -5,7 +5,8 @@ use crate::BoxFuture;
 
 /// Stores several events in order, in one round trip to the broker.
 pub trait EventBatches: Send + Sync {
-    /// Stores all events or none. It stores none if the broker already has the ID of any of them.
+    /// Stores all events, or fails and stores at most the first ones. It stores none if the broker already has the
+    /// ID of any of them.
     ///
     /// After an error, publish the events one by one. That keeps their order even if the batch is stored late: it either
     /// precedes the first of them, and they are duplicates, or it is rejected.
