@@ -333,6 +333,33 @@ async fn a_batch_never_waits_to_fill_and_shrinks_to_fit_its_timeout() {
     node.stop().await;
 }
 
+/// Needs 300 ms for each call, and counts the events.
+struct BulkIndex(watch::Sender<usize>);
+
+#[handlers]
+impl BulkIndex {
+    #[handler(group = "bulk-index", concurrency = 1)]
+    async fn index(&self, events: &[Moved]) -> Handled {
+        sleep(Duration::from_millis(300)).await;
+        self.0.send_modify(|count| *count += events.len());
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn events_that_wait_for_a_handlers_concurrency_form_one_batch() {
+    let (count, mut seen) = watch::channel(0);
+    let node = App::new("search").service(BulkIndex(count)).start().await.unwrap();
+    for number in 0..200 {
+        node.mediator().publish(Moved { account: number, number, amount: 1 }).await.unwrap();
+        sleep(Duration::from_millis(20)).await;
+    }
+    let published = Instant::now();
+    seen.wait_for(|count| *count == 200).await.unwrap();
+    assert!(published.elapsed() < Duration::from_secs(1), "it is {:?} behind", published.elapsed());
+    node.stop().await;
+}
+
 struct Audit;
 
 impl Behavior for Audit {

@@ -87,10 +87,16 @@ impl BatchLane {
         let ((end, mut ended), holder) = (oneshot::channel(), claim.holder);
         let (arrived, body) = (work.arrived.clone(), work.body.clone());
         self.waiting.lock().push(Follower { arrived, body, key: claim.key.clone(), holder, end });
+        // A batch cannot grow once it is taken, so the events wait here while the handler is at its `concurrency`.
+        let turn_with_room = async {
+            let turn = self.turn.clone().lock_owned().await;
+            drop(work.endpoint().gate.next_run().await);
+            turn
+        };
         let turn = tokio::select! {
             biased;
             end = &mut ended => return BatchRole::Followed(end.ok()),
-            turn = self.turn.clone().lock_owned() => turn,
+            turn = turn_with_room => turn,
         };
         match self.lead(work, holder, turn) {
             Some(leader) => leader,
