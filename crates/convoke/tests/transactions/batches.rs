@@ -224,6 +224,46 @@ async fn a_projection_stops_at_the_bad_event_of_a_batch_and_skips_only_that() {
     node.stop().await;
 }
 
+#[derive(Debug, Clone, Serialize, Deserialize, Event)]
+#[event(name = "batches.noted.v1", key = account)]
+struct Noted {
+    account: i64,
+}
+
+#[handler(projection = "slow.v1")]
+async fn project_notes(_: &[Noted]) -> Handled {
+    Ok(())
+}
+
+/// Outlasts the time of a transaction on SQLite, and notes how many rows were committed before it.
+#[handler(projection = "slow.v1")]
+async fn project_slowly(_: &[Moved], mut tx: AnyTx, State(database): State<Database>) -> Handled {
+    sleep(Duration::from_millis(25)).await;
+    let (committed,): (i64,) = database.fetch_one(query("SELECT count(*) FROM moves")).await?;
+    tx.execute(query("INSERT INTO moves (turn) VALUES ($1)").bind(committed)).await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_projection_without_tenants_commits_between_slow_calls() {
+    let bank = Bank::open(None).await;
+    let app = || bank.database.add_to(App::new("bank").node("n1").keeps::<Moved>().keeps::<Noted>());
+    let node = app().discover_in(&[]).start().await.unwrap();
+    for account in 0..8 {
+        node.mediator().publish(Moved { account, number: 0, amount: 1 }).await.unwrap();
+        node.mediator().publish(Noted { account }).await.unwrap();
+    }
+    node.stop().await;
+    let node = app().function(project_slowly).function(project_notes).start().await.unwrap();
+    eventually_within(PATIENCE, "each event has a row", async || {
+        bank.count("SELECT count(*) FROM moves").await == 8
+    })
+    .await;
+    let transactions = bank.count("SELECT count(DISTINCT turn) FROM moves").await;
+    assert!(transactions >= 4, "{transactions} transactions");
+    node.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_dead_letters_only_the_events_that_fail_a_batch_or_its_commit() {
     let amount = |number| match number {

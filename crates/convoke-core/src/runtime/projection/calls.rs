@@ -18,19 +18,20 @@ pub(super) type Call<'a> = Vec<(&'a FedEvent, &'a Arc<Incoming>)>;
 pub(super) struct PendingCalls<'a>(Vec<(Option<BatchKey>, Call<'a>)>);
 
 impl<'a> PendingCalls<'a> {
-    /// Adds an event for these handlers. Returns `true` if the calls must run before the next event is added.
+    /// Adds an event for these handlers. Returns the calls that must run before the next event is added.
     pub(super) fn add(
         &mut self,
         node: &NodeInner,
         handlers: &[Arc<HandlerEndpoint>],
         event: (&'a FedEvent, &'a Arc<Incoming>),
-    ) -> bool {
+    ) -> Vec<Call<'a>> {
         // `App::build` has checked that they all have the same form.
         let Some(first) = handlers.first().filter(|first| first.info.takes_batches) else {
             self.0.push((None, vec![event]));
-            return true;
+            return self.take();
         };
         let key = BatchKey::of(node, first, event.1);
+        let has_tenant = key.tenant.is_some();
         // An event without a tenant may concern all tenants.
         let may_pass =
             |other: &BatchKey| other.tenant.as_ref().zip(key.tenant.as_ref()).is_some_and(|(a, b)| a != b);
@@ -44,7 +45,12 @@ impl<'a> PendingCalls<'a> {
                 1
             }
         };
-        self.0.len() == CALLS_MAX || handlers.iter().any(|handler| size >= handler.batch_limit.get())
+        if self.0.len() == CALLS_MAX || handlers.iter().any(|handler| size >= handler.batch_limit.get()) {
+            return self.take();
+        }
+        // Nothing passes an event without a tenant, so the calls before it cannot grow.
+        let closed = if has_tenant { 0 } else { self.0.len() - 1 };
+        self.0.drain(..closed).map(|(_, call)| call).collect()
     }
 
     pub(super) fn take(&mut self) -> Vec<Call<'a>> {

@@ -306,9 +306,8 @@ impl<'a> Writer<'a> {
             let is_moved =
                 event.envelope.headers.get(super::MOVED_HEADER) == Some(&*self.node.identity.service);
             if !is_moved && id.is_none_or(|id| applied.insert(id)) {
-                if calls.add(self.node, handlers_of(handlers, &event.name), (fed, event)) {
-                    self.apply(handlers, calls.take(), &transaction).await?;
-                }
+                let due = calls.add(self.node, handlers_of(handlers, &event.name), (fed, event));
+                self.apply(handlers, due, &transaction).await?;
                 ids.extend(id);
                 record.applied += 1;
             }
