@@ -149,7 +149,11 @@ async fn one_key_runs_once_over_all_nodes_and_outlives_the_server() {
 
     server.kill();
     let down = a.send(Pay { cents: 5 }).idempotency_key("basket").timeout(Duration::from_secs(2)).await;
-    assert!(matches!(down, Err(SendError::Unavailable(_) | SendError::Disconnected)), "{down:?}");
+    // A request that left before the client noticed the loss is repeated until the deadline.
+    assert!(
+        matches!(down, Err(SendError::Unavailable(_) | SendError::Disconnected | SendError::TimedOut)),
+        "{down:?}"
+    );
     server.restart().await.unwrap();
     // The node stays ready while its connection is made again, so only an answer shows that it was.
     let again = async || a.send(Pay { cents: 5 }).idempotency_key("basket").await;

@@ -79,10 +79,10 @@ impl Report {
 }
 
 /// One death, at each call there is.
-fn enumerate(scenario: &Scenario, planted: Planted) -> Report {
+fn enumerate(scenario: &Scenario) -> Report {
     let mut report = Report::default();
     each_crash_point(|point| {
-        let ran = run(scenario, &[point], planted);
+        let ran = run(scenario, &[point], Planted::Nothing);
         let (calls, died) = ran.lives[0].clone();
         report.add(scenario, &[point], ran);
         if !died {
@@ -119,7 +119,7 @@ enum Deaths {
 /// The promises hold at each of the points, and there are enough of them, of all these kinds.
 #[track_caller]
 fn check(scenario: &Scenario, deaths: Deaths, calls_min: usize, kinds: &[&str]) {
-    let mut report = enumerate(scenario, Planted::Nothing);
+    let mut report = enumerate(scenario);
     if deaths == Deaths::UpToTwo {
         enumerate_pairs(scenario, &mut report);
     }
@@ -230,9 +230,13 @@ fn planted_faults_are_found() {
         (&ON_EVERY_NODE, Planted::CheckpointsNothing, "`notify` had 2 effects"),
         (&IN_A_GROUP, Planted::CompletesNothing, "the claim "),
     ] {
-        let report = enumerate(scenario, planted);
-        let found = report.violations.iter().filter(|violation| violation.contains(text)).count();
-        println!("{planted:?}, {}: found {found} times in {} runs", scenario.name, report.runs);
-        assert!(found > 0, "{planted:?} goes unseen: {:?}", report.violations);
+        let mut violations = Vec::new();
+        let is_found = |violations: &[String]| violations.iter().any(|violation| violation.contains(text));
+        each_crash_point(|point| {
+            let ran = run(scenario, &[point], planted);
+            violations.extend(ran.violations);
+            ran.lives[0].1 && !is_found(&violations)
+        });
+        assert!(is_found(&violations), "{planted:?} goes unseen: {violations:?}");
     }
 }

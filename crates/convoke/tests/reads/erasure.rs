@@ -1,5 +1,5 @@
 //! Erasing a key removes its payloads, and is no gap for anybody.
-use std::{cell::Cell, time::Duration};
+use std::{cell::Cell, sync::atomic::Ordering, time::Duration};
 
 use convoke::{
     App, BoxError, Command, Context, Event, Fault, Handled, Mediator, Node, Outcome, handler,
@@ -129,6 +129,7 @@ async fn erase(mediator: &Mediator, key: &str) -> u64 {
 async fn erases_under_load(lab: Lab) {
     let has_tables = !matches!(lab.tables, Tables::None);
     let app = if has_tables { v1("n1").keeps::<Added>().keeps::<Moved>() } else { base("n1") };
+    lab.controls.poison.store(-1, Ordering::SeqCst); // by default, the projection stops at the number 0
     let node = start(&lab, app).await;
     let mediator = node.mediator();
     publish(&mediator, 0..1).await;
