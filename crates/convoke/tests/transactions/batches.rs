@@ -9,7 +9,7 @@ use std::{
 };
 
 use convoke::{
-    App, BatchContext, Caller, Event, Handled, Mediator, Node, State,
+    App, BatchContext, Caller, Event, Failure, Handled, Mediator, Node, State,
     behavior::{Behavior, Delivered, Delivery, Next, Timeout},
     dead_letter::DeadLetterFilter,
     handler, handlers, nats,
@@ -398,6 +398,56 @@ async fn events_that_wait_for_a_handlers_concurrency_form_one_batch() {
     seen.wait_for(|count| *count == 200).await.unwrap();
     assert!(published.elapsed() < Duration::from_secs(1), "it is {:?} behind", published.elapsed());
     node.stop().await;
+}
+
+const PAUSE: Duration = Duration::from_secs(20);
+
+/// Refuses some batches of several events, and records the time and the size of each call from the first of them on.
+struct ThrottledIndex {
+    refusal: fn() -> Handled,
+    refusals: usize,
+    calls: watch::Sender<Vec<(Instant, usize)>>,
+}
+
+#[handlers]
+impl ThrottledIndex {
+    #[handler(group = "throttled-index")]
+    async fn index(&self, events: &[Moved]) -> Handled {
+        let earlier = self.calls.borrow().iter().filter(|(_, size)| *size > 1).count();
+        if earlier > 0 || events.len() > 1 {
+            self.calls.send_modify(|calls| calls.push((Instant::now(), events.len())));
+        }
+        sleep(Duration::from_millis(50)).await;
+        if events.len() > 1 && earlier < self.refusals { (self.refusal)() } else { Ok(()) }
+    }
+}
+
+/// Returns the sizes of the calls that follow the refused batch, until all of its events are handled.
+async fn calls_after(refusal: fn() -> Handled, refusals: usize) -> Vec<usize> {
+    let (calls, seen) = watch::channel(Vec::new());
+    let node = App::new("search").service(ThrottledIndex { refusal, refusals, calls }).start().await.unwrap();
+    for number in 0..16 {
+        node.mediator().publish(Moved { account: number, number, amount: 1 }).await.unwrap();
+    }
+    sleep(10 * PAUSE).await;
+    node.stop().await;
+    let calls = seen.borrow();
+    assert!(calls[1].0 - calls[0].0 >= PAUSE, "it was called again too early: {calls:?}");
+    calls[1..].iter().map(|(_, size)| *size).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_postponed_batch_waits_and_stays_a_batch_for_a_minute() {
+    let later = || Err(Failure::later(PAUSE));
+    assert_eq!(calls_after(later, 1).await, [1, 14]);
+    let sizes = calls_after(later, usize::MAX).await;
+    assert_eq!(sizes.iter().filter(|size| **size == 1).count(), 15, "{sizes:?}");
+    assert_eq!(sizes.iter().filter(|size| **size > 1).count(), 2, "{sizes:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_events_of_a_failed_batch_wait_as_long_as_its_handler_asks() {
+    assert_eq!(calls_after(|| Err(Failure::retry_after(PAUSE, "too many requests")), 1).await, [1; 15]);
 }
 
 struct Audit;

@@ -53,7 +53,16 @@ pub(super) enum BatchEnd {
     /// The handler has succeeded without a transaction, and this outcome is still to be stored.
     Handled(StoredOutcome),
     /// Nothing is committed.
-    Failed,
+    Failed(BatchRetry),
+}
+
+/// How the events of a failed batch continue, and after what pause.
+#[derive(Clone, Copy)]
+pub(super) enum BatchRetry {
+    /// The failure may be one event's fault.
+    Alone(Duration),
+    /// The handler has postponed the batch, or its store is unavailable. Single events would only add to the load.
+    Together(Duration),
 }
 
 /// An event's part in its batch.

@@ -1,15 +1,17 @@
 //! Runs a group's handler on a batch of claimed events.
 //!
-//! A batch is an event's first run, and never counts as an attempt. If it fails, each event continues alone.
+//! A batch is an event's first run, and never counts as an attempt. If it fails, each event continues alone. If it is only
+//! postponed, its events join later batches.
 use std::{
     future::poll_fn,
+    ops::ControlFlow,
     sync::{Arc, Weak},
     task::Poll,
     time::Duration,
 };
 
 use tokio::time::Instant;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::ClaimedRun;
 use crate::{
@@ -20,17 +22,33 @@ use crate::{
         circuit::{Stage, TrackedMessage},
         claim::OwnedClaim,
         consumer::{
-            batch_lanes::{BatchEnd, BatchRole, Follower},
+            batch_lanes::{BatchEnd, BatchRetry, BatchRole, Follower},
             work::WorkDone,
         },
         context::{Context, OutcomeRecord},
         dispatch::AttemptEnd,
         outbox::CommitError,
+        shared::AWAY_PAUSE,
         staging::StagedMessages,
     },
 };
 
 type Ran = Result<WorkDone, CommitError>;
+
+/// How long an event keeps joining batches that are postponed. It then runs alone, because another event may be the cause.
+const TOGETHER_MAX: Duration = Duration::from_secs(60);
+
+/// The reason why a batch has failed, and what follows from it.
+struct BatchFailure(String, BatchRetry);
+
+impl From<String> for BatchFailure {
+    fn from(error: String) -> Self {
+        Self(error, BatchRetry::Alone(Duration::ZERO))
+    }
+}
+
+/// An event's claim after a batch has failed.
+type Retried<'c> = (OwnedClaim<'c>, BatchRetry);
 
 impl ClaimedRun<'_> {
     /// An event that was claimed before runs alone, because it may be the one that failed or crashed a node.
@@ -40,7 +58,31 @@ impl ClaimedRun<'_> {
             && !self.may_have_letter(claim.attempt)
     }
 
-    pub(super) async fn run_batched(&self, claim: OwnedClaim<'_>) -> Ran {
+    pub(super) async fn run_batched(&self, mut claim: OwnedClaim<'_>) -> Ran {
+        let (node, since) = (&self.consumer.node, Instant::now());
+        loop {
+            let retry;
+            (claim, retry) = match self.run_in_batch(claim).await? {
+                ControlFlow::Break(done) => return Ok(done),
+                ControlFlow::Continue(retried) => retried,
+            };
+            let (BatchRetry::Alone(pause) | BatchRetry::Together(pause)) = retry;
+            // The event's own attempt reports a pause beyond `patience`.
+            let is_patient = pause <= node.config.patience;
+            if is_patient && !pause.is_zero() {
+                claim.guard(Box::pin(node.backoff_pause(self.work.title(), pause))).await?;
+            }
+            let may_rejoin = is_patient && since.elapsed() < TOGETHER_MAX && !node.is_stopping();
+            if !(may_rejoin && matches!(retry, BatchRetry::Together(_))) {
+                return self.run_claimed(claim).await;
+            }
+        }
+    }
+
+    async fn run_in_batch<'c>(
+        &self,
+        claim: OwnedClaim<'c>,
+    ) -> Result<ControlFlow<WorkDone, Retried<'c>>, CommitError> {
         let (work, lane) = (self.work, self.consumer.batches.of(self.work));
         let role = claim.guard(lane.join(work, &claim)).await?;
         let done = match role {
@@ -51,7 +93,9 @@ impl ClaimedRun<'_> {
             BatchRole::Followed(Some(BatchEnd::Handled(outcome))) => {
                 self.commit(claim, &outcome, Duration::ZERO, &StagedMessages::default()).await?
             }
-            BatchRole::Followed(Some(BatchEnd::Failed)) => return self.run_claimed(claim).await,
+            BatchRole::Followed(Some(BatchEnd::Failed(retry))) => {
+                return Ok(ControlFlow::Continue((claim, retry)));
+            }
             // The next claim finds the outcome, or else runs the event alone.
             BatchRole::Followed(None) => {
                 claim.release().await;
@@ -59,22 +103,26 @@ impl ClaimedRun<'_> {
             }
         };
         work.count_delivered();
-        Ok(done)
+        Ok(ControlFlow::Break(done))
     }
 
-    async fn lead(&self, claim: OwnedClaim<'_>, mut followers: Vec<Follower>) -> Ran {
+    async fn lead<'c>(
+        &self,
+        claim: OwnedClaim<'c>,
+        mut followers: Vec<Follower>,
+    ) -> Result<ControlFlow<WorkDone, Retried<'c>>, CommitError> {
         let (work, endpoint, started) = (self.work, self.work.endpoint(), Instant::now());
         if followers.is_empty() {
             let ran = self.run_claimed(claim).await;
             if started.elapsed() < endpoint.timeout / 2 {
                 endpoint.batch_limit.grow(1);
             }
-            return ran;
+            return ran.map(ControlFlow::Break);
         }
         let handled = claim.guard(self.call_handler(&claim, &mut followers)).await?;
         let (outcome, staged) = match handled {
             Ok(handled) => handled,
-            Err(error) => return self.split(claim, followers, &error).await,
+            Err(failure) => return Ok(ControlFlow::Continue((claim, self.fail(followers, failure)))),
         };
         let end = if staged.is_empty() { BatchEnd::Handled(outcome.clone()) } else { BatchEnd::Committed };
         let sharing = if staged.is_empty() { &[][..] } else { &followers };
@@ -82,7 +130,7 @@ impl ClaimedRun<'_> {
             sharing.iter().map(|one| one.arrived.progress.as_ref()?.cover(work.shared)).collect();
         if let Err(error) = self.add_outcomes(sharing, |at| covers[at].is_some(), &outcome, &staged).await {
             drop((covers, staged));
-            return self.split(claim, followers, &error).await;
+            return Ok(ControlFlow::Continue((claim, self.fail(followers, error.into()))));
         }
         // A rejection may be any event's fault. The claim is released then, and each event runs alone under its next one.
         self.commit(claim, &outcome, Duration::ZERO, &staged).await.map_err(|error| match error {
@@ -96,7 +144,7 @@ impl ClaimedRun<'_> {
         drop(covers);
         finish(followers, &end);
         work.count_delivered();
-        Ok(WorkDone::Handled)
+        Ok(ControlFlow::Break(WorkDone::Handled))
     }
 
     /// Returns the outcome of each event and the handler's transaction, or the reason why the batch has failed.
@@ -104,7 +152,7 @@ impl ClaimedRun<'_> {
         &self,
         claim: &OwnedClaim<'_>,
         followers: &mut [Follower],
-    ) -> Result<(StoredOutcome, StagedMessages), String> {
+    ) -> Result<(StoredOutcome, StagedMessages), BatchFailure> {
         let (work, endpoint) = (self.work, self.work.endpoint());
         let mut events =
             Vec::from_iter(followers.iter().map(|one| (one.arrived.incoming.clone(), one.body.clone())));
@@ -116,7 +164,7 @@ impl ClaimedRun<'_> {
         cx.set_place(|| OutcomeRecord::Claim(Box::new(claim.key.clone())));
         let (cx, mut tracked) = (Arc::new(cx), TrackedMessage::new(&work.server, &work.arrived.incoming));
         if !tracked.turn(Stage::Attempt).await {
-            return Err("the node is stopping".to_owned());
+            return Err("the node is stopping".to_owned().into());
         }
         // Another attempt may now handle that event and its successors, and this one must not undo their effects.
         let follower_left = poll_fn(|task| {
@@ -125,7 +173,7 @@ impl ClaimedRun<'_> {
         });
         let delivered = tokio::select! {
             biased;
-            () = follower_left => return Err("one of its events lost its claim".to_owned()),
+            () = follower_left => return Err("one of its events lost its claim".to_owned().into()),
             ran = endpoint.run_batch(Delivery { body, cx: cx.clone() }, count, Duration::MAX) => ran,
         };
         match AttemptEnd::of(delivered, &cx) {
@@ -134,8 +182,18 @@ impl ClaimedRun<'_> {
                 self.consumer.node.failing.works(work.title());
                 Ok((endpoint.stored_outcome(&answer).map_err(|error| error.to_string())?, cx.take_staged()))
             }
-            AttemptEnd::Failed(fault) | AttemptEnd::StoreUnavailable(fault) => Err(joined(&fault.chain())),
-            _ => Err("it was postponed or not admitted".to_owned()),
+            AttemptEnd::Failed(fault) => {
+                let pause = fault.retry_after().unwrap_or_default();
+                Err(BatchFailure(joined(&fault.chain()), BatchRetry::Alone(pause)))
+            }
+            AttemptEnd::StoreUnavailable(fault) => {
+                Err(BatchFailure(joined(&fault.chain()), BatchRetry::Together(AWAY_PAUSE)))
+            }
+            AttemptEnd::Postponed(delay) => {
+                let retry = BatchRetry::Together(delay.max(AWAY_PAUSE));
+                Err(BatchFailure("the handler asked for it".to_owned(), retry))
+            }
+            _ => Err("it was rejected or not admitted".to_owned().into()),
         }
     }
 
@@ -167,11 +225,17 @@ impl ClaimedRun<'_> {
         }
     }
 
-    /// Lets each event of a failed batch run alone under its claim.
-    async fn split(&self, claim: OwnedClaim<'_>, followers: Vec<Follower>, error: &str) -> Ran {
-        self.report_split(followers.len(), error);
-        finish(followers, &BatchEnd::Failed);
-        self.run_claimed(claim).await
+    /// Hands the events of a failed batch back to their own tasks.
+    fn fail(&self, followers: Vec<Follower>, BatchFailure(error, retry): BatchFailure) -> BatchRetry {
+        match retry {
+            BatchRetry::Alone(_) => self.report_split(followers.len(), &error),
+            BatchRetry::Together(delay) => {
+                let (handler, events) = (self.work.title(), followers.len() + 1);
+                info!(handler, events, ?delay, reason = error, "a batch was postponed");
+            }
+        }
+        finish(followers, &BatchEnd::Failed(retry));
+        retry
     }
 
     fn report_split(&self, followers: usize, error: &str) {
