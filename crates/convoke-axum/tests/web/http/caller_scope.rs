@@ -1,17 +1,27 @@
 //! A caller keeps its scope in streamed bodies, nested calls and the jobs that its handlers look up.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use axum::{Router, body::Body, extract::Request, routing::get};
 use convoke::{
     App, Caller, Command, Context, Denied, Event, Mediator, OrFault, Outcome, Query, SendError,
+    backend::store::{Claim, ClaimKey, Claimed, StoreError},
     behavior::{Behavior, Delivered, Delivery, Next},
     handler,
+    in_process::{InProcess, stores_in_process},
 };
 use convoke_axum::authenticate;
-use convoke_testing::TestApp;
+use convoke_testing::{
+    TestApp,
+    hooks::{Call, Hooks, hooked_stores},
+};
 use futures_util::stream;
 use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
 
 use super::client::send;
 
@@ -147,4 +157,38 @@ async fn a_caller_with_many_roles_can_gain_some_and_still_get_the_stored_reply()
         let mediator = app.with_caller(first.clone().with_roles(gained.iter().copied()));
         mediator.send(Work::RequireBilling).idempotency_key("k").await.unwrap();
     }
+}
+
+/// Fails all calls but claims for three seconds after the first mismatch.
+#[derive(Default)]
+struct AwayAfterMismatch(OnceLock<Instant>);
+
+impl Hooks for AwayAfterMismatch {
+    async fn claim(&self, _: &ClaimKey, _: Claim, call: Call<'_, Claimed>) -> Result<Claimed, StoreError> {
+        let claimed = call.await?;
+        if matches!(claimed, Claimed::Mismatch) {
+            self.0.get_or_init(Instant::now);
+        }
+        Ok(claimed)
+    }
+
+    async fn store<T: Send>(&self, call: Call<'_, T>) -> Result<T, StoreError> {
+        let is_away = self.0.get().is_some_and(|since| since.elapsed() < Duration::from_secs(3));
+        if is_away { Err(StoreError::unavailable("unplugged")) } else { call.await }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_duplicate_job_with_other_roles_waits_for_an_unavailable_store() {
+    let store = Arc::new(AwayAfterMismatch::default());
+    let bus = InProcess::new();
+    let stores = hooked_stores(stores_in_process(), store.clone());
+    let node = app().transport(bus.another_node()).stores(stores).start().await.unwrap();
+    let ann = |roles: &[&str]| node.mediator().with_caller(user("ann").with_roles(roles.iter().copied()));
+    ann(&["billing"]).send(Work::RequireBilling).idempotency_key("k").await.unwrap();
+    let later = Duration::from_secs(1);
+    ann(&["billing", "a"]).enqueue(Work::RequireBilling).idempotency_key("k").after(later).await.unwrap();
+    sleep(10 * later).await;
+    assert!(store.0.get().is_some(), "the job has not met the outage");
+    assert_eq!(bus.bus().dead_letters().len(), 0);
 }

@@ -4,7 +4,12 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::{ClaimEnd, ClaimedMessage, Waiter, request_mark::RequestMark};
-use crate::{backend::store::StoreError, message::MessageKind, workflow};
+use crate::{
+    backend::store::{StoreError, StoreErrorKind},
+    message::MessageKind,
+    runtime::shared::AWAY_PAUSE,
+    workflow,
+};
 
 /// The longest wait for a store to tell a key's fingerprint.
 const LOOKUP_MAX: Duration = Duration::from_secs(5);
@@ -29,11 +34,7 @@ impl ClaimedMessage<'_> {
     /// The handler's own checks do not run for a stored reply, so a caller who has lost a role does not get it. A job has no reply.
     pub(super) async fn with_first_roles<T>(&self, mark: &RequestMark) -> Result<u128, ClaimEnd<T>> {
         let (node, endpoint) = (&self.server.node, &self.server.endpoint);
-        let stored = timeout(LOOKUP_MAX, node.stores.idempotency.fingerprint(self.key)).await;
-        let stored = match stored.unwrap_or_else(|late| Err(StoreError::unavailable(late))) {
-            Ok(stored) => stored.ok_or(ClaimEnd::KeyReused)?,
-            Err(error) => return Err(ClaimEnd::Unchecked(error)),
-        };
+        let stored = self.stored_fingerprint().await?.ok_or(ClaimEnd::KeyReused)?;
         let others =
             endpoint.other_fingerprints(self.fingerprint, self.body, self.incoming, &node.config.limits);
         let first =
@@ -44,6 +45,22 @@ impl ClaimedMessage<'_> {
                 Err(ClaimEnd::LostRole)
             }
             Some(_) => Ok(stored),
+        }
+    }
+
+    /// A stream waits for an unavailable store, as it does for a claim.
+    async fn stored_fingerprint<T>(&self) -> Result<Option<u128>, ClaimEnd<T>> {
+        let node = &self.server.node;
+        loop {
+            let stored = timeout(LOOKUP_MAX, node.stores.idempotency.fingerprint(self.key)).await;
+            match (stored.unwrap_or_else(|late| Err(StoreError::unavailable(late))), self.waiter) {
+                (Err(error), Waiter::Stream) if error.kind() == StoreErrorKind::Unavailable => {}
+                (stored, _) => return stored.map_err(ClaimEnd::Unchecked),
+            }
+            node.pause(AWAY_PAUSE).await;
+            if node.is_stopping() {
+                return Err(ClaimEnd::Interrupted);
+            }
         }
     }
 }
