@@ -1,6 +1,8 @@
 //! Postgres keeps tenants apart, although no statement of a handler names one.
+use std::time::Duration;
+
 use convoke::{
-    App, Command, Context, Outcome, handler,
+    App, Command, Context, Event, Handled, Outcome, handler,
     sql::{
         AnyTx, Database, Migration, Stores,
         sqlx::{PgPool, query, raw_sql},
@@ -8,6 +10,7 @@ use convoke::{
 };
 use convoke_testing::servers::PostgresServer;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 const TICKETS: Migration = Migration::new(
     "tickets",
@@ -52,5 +55,40 @@ async fn a_policy_binds_handlers_and_no_migration_or_role_escapes_it_silently() 
         findings.iter().any(|one| one.to_string().contains("all tenants' rows in tickets")),
         "{findings:?}"
     );
+    node.stop().await;
+}
+
+#[derive(Clone, Serialize, Deserialize, Event)]
+#[event(name = "row-security.opened.v1")]
+struct Opened;
+
+#[handler(projection = "tickets.v1")]
+async fn opened(_: Opened, mut tx: AnyTx) -> Handled {
+    tx.execute(query("INSERT INTO tickets DEFAULT VALUES")).await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_events_of_a_projection_share_a_transaction_and_keep_their_tenants() {
+    const NUMBERED: Migration =
+        Migration::new("numbered", "ALTER TABLE tickets ADD written_in BIGINT DEFAULT txid_current()");
+    let Some(server) = PostgresServer::start_or_skip("row_security projection").await else { return };
+    let database = Database::connect(&server.url()).await.unwrap();
+    database.migrate("desk", &[TICKETS, NUMBERED]).await.unwrap();
+    let app = || App::new("desk").tenant("tenant").row_security();
+    let publisher = database.add_to(app().keeps::<Opened>()).start().await.unwrap();
+    for tenant in ["acme", "globex"].repeat(20) {
+        publisher.mediator().publish(Opened).header("tenant", tenant).await.unwrap();
+    }
+    publisher.stop().await;
+
+    let node = database.add_to(app().function(opened)).start().await.unwrap();
+    node.mediator().projections_settled(Instant::now() + Duration::from_secs(90)).await.unwrap();
+    let counts =
+        "SELECT count(*), count(*) FILTER (WHERE tenant = 'acme'), count(DISTINCT written_in) FROM tickets";
+    let (rows, of_acme, transactions): (i64, i64, i64) = database.fetch_one(query(counts)).await.unwrap();
+    assert_eq!((rows, of_acme), (40, 20));
+    // A slow machine ends a transaction early, but not after each event.
+    assert!(transactions < 30, "{transactions} transactions");
     node.stop().await;
 }
