@@ -142,6 +142,7 @@ impl InProcess {
     }
 
     /// The next member of a queue group, when calls may stay typed.
+    #[inline]
     pub(crate) fn pick(&self, name: &str) -> Option<EndpointServer> {
         if self.bus.encodes() { None } else { self.bus.pick(name) }
     }

@@ -88,6 +88,7 @@ pub(crate) enum OutcomeRecord {
 }
 
 impl Context {
+    #[inline]
     pub(crate) fn new(at: EndpointServer, carried: impl Into<CarriedEnvelope>, until: RunDeadline) -> Self {
         Self {
             at,
@@ -355,6 +356,7 @@ impl Context {
     }
 
     /// A new run: what an earlier one staged is gone.
+    #[inline]
     pub(crate) fn begin(&self) {
         // One run at a time, so nobody else writes: a load and a store, not a locked instruction.
         let before = self.attempt.load(Ordering::Relaxed);

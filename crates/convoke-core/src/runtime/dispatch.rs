@@ -231,6 +231,7 @@ impl HandlerEndpoint {
 
     /// Refuses what this node cannot do now: a message while its read model is being built, and new work when the outbox is full and
     /// this handler is one that fills it.
+    #[inline]
     pub(crate) fn admit_run(&self, node: &NodeInner) -> Result<(), DeliveryError> {
         self.circuit.admit_request(&self.info.title)?;
         if self.awaits_read_model(node) {
@@ -243,6 +244,7 @@ impl HandlerEndpoint {
     }
 
     /// Like `admit_run`, for a request. A job that has been delivered still runs, because each redelivery counts against it.
+    #[inline]
     pub(crate) fn admit_request(&self, node: &NodeInner) -> Result<(), DeliveryError> {
         if self.yields.load(Ordering::Relaxed) { Err(DeliveryError::NotReady) } else { self.admit_run(node) }
     }
@@ -261,6 +263,7 @@ impl HandlerEndpoint {
     }
 
     /// Returns `true` if it handles commands or queries, and would see only a part of the views or of its projection now.
+    #[inline]
     fn awaits_read_model(&self, node: &NodeInner) -> bool {
         let HandlerInfo { kind, read, .. } = &self.info;
         (node.views_hold_requests() && *kind != MessageKind::Event)

@@ -116,9 +116,11 @@ impl NodeInner {
         handler: &HandlerInfo,
         envelope: Option<&Envelope>,
     ) -> Result<(), Invalid> {
-        if self.tenant_header.is_none() || handler.options.schedule.is_some() {
-            return Ok(());
-        }
+        let needs_tenant = self.tenant_header.is_some() && handler.options.schedule.is_none();
+        if needs_tenant { self.check_tenant_of(envelope) } else { Ok(()) }
+    }
+
+    fn check_tenant_of(&self, envelope: Option<&Envelope>) -> Result<(), Invalid> {
         let tenant = self.required_tenant(|name| envelope?.headers.get(name))?;
         envelope.map_or(Ok(()), |envelope| envelope.check_caller(tenant))
     }

@@ -1,6 +1,7 @@
 //! The one way to make a message that leaves, for mediators and for what handlers stage.
 use std::sync::Arc;
 
+use opentelemetry::trace::SpanContext;
 use uuid::Uuid;
 
 use crate::{
@@ -37,6 +38,7 @@ impl Envelope {
     }
 
     /// The envelope of a new message. `None` when it has no cause, no sampled trace and no headers.
+    #[inline]
     pub(crate) fn caused_by(
         cause: Option<&MessageCause>,
         headers: &[(String, String)],
@@ -47,6 +49,14 @@ impl Envelope {
         if cause.is_none() && !traced && headers.is_empty() {
             return Ok(None);
         }
+        Self::inheriting(span, cause, headers).map(Some)
+    }
+
+    fn inheriting(
+        span: Option<SpanContext>,
+        cause: Option<&MessageCause>,
+        headers: &[(String, String)],
+    ) -> Result<Box<Self>, Invalid> {
         let mut envelope = Box::<Self>::default();
         if let Some(span) = span {
             envelope.inject(&span);
@@ -56,7 +66,7 @@ impl Envelope {
             envelope.headers.clone_from(headers);
         }
         headers.iter().try_for_each(|(name, value)| envelope.add_header(name, value))?;
-        Ok(Some(envelope))
+        Ok(envelope)
     }
 
     /// Adds a sender's header. It replaces a carried one of the same name.

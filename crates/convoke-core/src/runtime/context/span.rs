@@ -6,6 +6,7 @@ use opentelemetry::{
     trace::{Link, SpanBuilder, SpanKind, TraceContextExt as _},
 };
 
+use super::CarriedEnvelope;
 use crate::{
     backend::trace::{MessageSpan, made_at, names, unsampled_context},
     base::telemetry::traces_enabled,
@@ -17,7 +18,13 @@ const TRACE_LENGTH_MAX: Duration = Duration::from_secs(600);
 
 impl super::Context {
     /// The span of a run of the handler. `None`: traces are off, and the message came without one.
+    #[inline]
     pub(crate) fn begin_run(&self) -> Option<MessageSpan> {
+        let may_be_traced = traces_enabled() || !matches!(self.carried, CarriedEnvelope::Nothing);
+        if may_be_traced { self.run_span() } else { None }
+    }
+
+    fn run_span(&self) -> Option<MessageSpan> {
         let envelope = self.envelope();
         let caller = envelope.and_then(Envelope::sender_span);
         if envelope.is_some_and(|envelope| envelope.unsampled) && !self.is_replayed() {

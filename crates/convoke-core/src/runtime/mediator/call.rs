@@ -1,5 +1,6 @@
 //! A request on its way: which node, how often, how long.
 use std::{
+    borrow::Cow,
     future::poll_fn,
     mem,
     pin::Pin,
@@ -50,7 +51,7 @@ pub struct Call<'a, M> {
     message: M,
     timeout: Duration,
     key: Option<String>,
-    headers: Vec<(String, String)>,
+    headers: Cow<'a, [(String, String)]>,
     local: bool,
 }
 
@@ -68,7 +69,8 @@ pub struct Replied<T> {
 impl<'a, M: Message> Call<'a, M> {
     pub(super) fn new(mediator: &'a Mediator, message: M, local: bool) -> Self {
         let timeout = mediator.node.config.request_timeout;
-        Self { mediator, message, timeout, key: None, headers: mediator.headers(), local }
+        let headers = Cow::Borrowed(mediator.headers.as_deref().unwrap_or_default());
+        Self { mediator, message, timeout, key: None, headers, local }
     }
 
     /// Sets how long to wait for the outcome, which also limits the handler's deadline. Default: the
@@ -91,7 +93,7 @@ impl<'a, M: Message> Call<'a, M> {
 
     /// Adds a header, which handlers read with `cx.header(name)`.
     pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
-        self.headers.push((name.into(), value.into()));
+        self.headers.to_mut().push((name.into(), value.into()));
         self
     }
 
