@@ -123,7 +123,7 @@ async fn a_group_that_was_down_for_longer_than_the_retention_repeats_no_event() 
     ledger.run("INSERT INTO held VALUES (0)").await;
     ledger.post(0..100).await;
     ledger.counts("SELECT count(*) FROM entries", 99).await;
-    node.stop().await;
+    ledger.stop_once_saved(node).await;
     ledger.run("DELETE FROM held").await;
     tokio::time::sleep(2 * ledger.config.retention).await; // the passing of the retention is what is tested
     let _node = ledger.start(App::new("ledger").function(in_group)).await;

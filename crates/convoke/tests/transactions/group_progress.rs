@@ -86,18 +86,18 @@ async fn a_group_does_the_lost_work_again_after_its_store_is_restored_and_says_s
     let Some(ledger) = open("group restored").await else { return };
     let node = ledger.start(books()).await;
     handle(&ledger, 0..5).await;
-    node.stop().await;
+    ledger.stop_once_saved(node).await;
     ledger.run(BACK_UP).await;
     let node = ledger.start(books()).await;
     handle(&ledger, 5..20).await;
     assert_eq!(gaps(&node).await, "");
-    node.stop().await;
+    ledger.stop_once_saved(node).await;
     ledger.run(RESTORE).await;
     expire_claims(&ledger).await;
     let node = ledger.start(books()).await;
     reports(&node, RESTORED).await;
     handle(&ledger, 20..25).await;
-    node.stop().await;
+    ledger.stop_once_saved(node).await;
     let node = ledger.start(books()).await;
     handle(&ledger, 25..30).await;
     assert_eq!(gaps(&node).await, "");
@@ -128,7 +128,7 @@ async fn a_group_that_has_lost_its_consumers_repeats_no_event_whose_claim_has_ex
     let Some(ledger) = open("group consumers gone").await else { return };
     let node = ledger.start(books()).await;
     handle(&ledger, 0..20).await;
-    node.stop().await;
+    ledger.stop_once_saved(node).await;
     expire_claims(&ledger).await;
     let stream = ledger.jetstream().await.get_stream(EVENTS).await.unwrap();
     for name in stream.consumer_names().try_collect::<Vec<_>>().await.unwrap() {
@@ -145,7 +145,7 @@ async fn a_handler_does_not_repeat_an_event_that_another_handler_finishes_after_
     ledger.run("INSERT INTO held VALUES (1000)").await;
     ledger.post(0..40).await;
     ledger.counts("SELECT count(*) FROM entries", 79).await;
-    node.stop().await;
+    ledger.stop_once_saved(node).await;
     ledger.run("DELETE FROM held").await;
     expire_claims(&ledger).await;
     let _node = ledger.start(books().function(mirror)).await;
@@ -168,7 +168,7 @@ async fn a_rewind_beyond_the_retention_runs_only_dead_letters_and_new_handlers()
     let app = || books().state(is_fixed.clone()).function(picky);
     let node = ledger.start(app()).await;
     handle(&ledger, 0..20).await;
-    node.stop().await;
+    ledger.stop_once_saved(node).await;
     expire_claims(&ledger).await;
     fix.send_replace(true);
     let _node = ledger.start(app().function(mirror)).await;
@@ -190,7 +190,7 @@ async fn the_claim_of_a_dead_letter_that_a_rewind_has_handled_lasts_for_its_repl
     let node = ledger.start(app()).await;
     ledger.post(0..5).await;
     ledger.has_each_once("picky", [0, 1, 2, 4]).await;
-    node.stop().await;
+    ledger.stop_once_saved(node).await;
     expire_claims(&ledger).await;
     fix.send_replace(true);
     rewind(&ledger).await;
@@ -230,7 +230,7 @@ async fn a_rewind_repeats_no_recent_event_whose_claim_is_gone() {
     let Some(ledger) = Ledger::open("evicted claims").await else { return };
     let node = ledger.start(books()).await;
     handle(&ledger, 0..5).await;
-    node.stop().await;
+    ledger.stop_once_saved(node).await;
     ledger.run("DELETE FROM convoke_claims").await;
     rewind(&ledger).await;
     let _node = ledger.start(books()).await;

@@ -78,6 +78,16 @@ pub(crate) async fn start(app: App, nats: nats::Config, pool: &PgPool) -> Node {
     node
 }
 
+/// Waits until a count of saves has stood still for longer than their interval.
+async fn saves_end(saves: impl AsyncFn() -> u64) {
+    eventually_within(PATIENCE, "the progress is saved", async || {
+        let before = saves().await;
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        saves().await == before
+    })
+    .await;
+}
+
 impl Ledger {
     pub(crate) async fn open(test: &str) -> Option<Self> {
         Self::open_with(test, |_| {}).await
@@ -106,6 +116,16 @@ impl Ledger {
     pub(crate) async fn start(&self, app: App) -> Node {
         let pool = PgPool::connect(&self.postgres.url()).await.unwrap();
         start(app.node("n1").config(self.config.clone()), self.nats_config.clone(), &pool).await
+    }
+
+    /// Stops a node whose claims will be gone at the next start. On a busy machine, the save at the stop can time out.
+    pub(crate) async fn stop_once_saved(&self, node: Node) {
+        const SAVES: &str = "SELECT coalesce(sum(version), 0)::bigint FROM convoke_checkpoints WHERE scope LIKE '%:progress:%'";
+        saves_end(async || {
+            sqlx::query_scalar::<_, i64>(SAVES).fetch_one(&self.pool).await.unwrap().unsigned_abs()
+        })
+        .await;
+        node.stop().await;
     }
 
     pub(crate) fn mediator(&self) -> convoke::Mediator {
