@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs, io,
+    io,
     net::{Ipv4Addr, SocketAddr},
     time::Duration,
 };
@@ -29,8 +29,8 @@ pub(crate) struct Board {
 
 #[derive(Debug, Clone, Default)]
 struct Wiring {
-    /// Which process is which node.
-    pids: BTreeMap<u64, u32>,
+    /// Where each node is reached by the others.
+    addresses: BTreeMap<u64, SocketAddr>,
     /// What the first sends to the second stays in the wire.
     blocked: BTreeSet<(u64, u64)>,
 }
@@ -45,14 +45,8 @@ impl Board {
             addresses.insert(node, listener.local_addr().expect("it is bound"));
             accepting.spawn(accept(listener, node, behind, wiring.subscribe()));
         }
+        wiring.send_modify(|wiring| wiring.addresses.clone_from(&addresses));
         Self { wiring, addresses, _accepting: accepting }
-    }
-
-    /// This process is that node from now on.
-    pub(crate) fn is(&self, node: u64, pid: u32) {
-        self.wiring.send_modify(|wiring| {
-            wiring.pids.insert(node, pid);
-        });
     }
 
     /// What one node sends to another does not arrive.
@@ -78,32 +72,31 @@ impl Board {
 async fn accept(listener: TcpListener, to: u64, behind: SocketAddr, wiring: watch::Receiver<Wiring>) {
     let mut connections = JoinSet::new();
     loop {
-        let Ok((caller, from)) = listener.accept().await else { continue };
+        let Ok((caller, _)) = listener.accept().await else { continue };
         while connections.try_join_next().is_some() {}
         let wiring = wiring.clone();
         connections.spawn(async move {
             // Broken on either side: the other one is closed with it.
-            let _ = connect(caller, from, to, behind, wiring).await;
+            let _ = connect(caller, to, behind, wiring).await;
         });
     }
 }
 
 async fn connect(
-    caller: TcpStream,
-    port: SocketAddr,
+    mut caller: TcpStream,
     to: u64,
     behind: SocketAddr,
     mut wiring: watch::Receiver<Wiring>,
 ) -> io::Result<()> {
-    let pids = wiring.borrow().pids.clone();
-    let Some(from) = who(port, &pids) else { return Err(io::ErrorKind::ConnectionRefused.into()) };
+    let addresses = wiring.borrow().addresses.clone();
+    let (from, greeting) = who(&mut caller, &addresses).await?;
     passable(&mut wiring, from, to).await?;
     passable(&mut wiring, to, from).await?;
     let callee = TcpStream::connect(behind).await?;
     caller.set_nodelay(true)?;
     callee.set_nodelay(true)?;
     let ((read, write), (back, forth)) = (caller.into_split(), callee.into_split());
-    let there = pump(read, forth, from, to, wiring.clone());
+    let there = pump(greeting.as_slice().chain(read), forth, from, to, wiring.clone());
     let here = pump(back, write, to, from, wiring);
     tokio::try_join!(there, here).map(|_| ())
 }
@@ -132,34 +125,30 @@ async fn passable(wiring: &mut watch::Receiver<Wiring>, from: u64, to: u64) -> i
     wiring.wait_for(|wiring| !wiring.blocked.contains(&(from, to))).await.map(|_| ()).map_err(gone)
 }
 
-/// Which node's process has the socket with this local address.
-fn who(port: SocketAddr, pids: &BTreeMap<u64, u32>) -> Option<u64> {
-    let socket = format!("socket:[{}]", inode(port)?);
-    let has = |pid: u32| {
-        let open = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-        open.filter_map(|fd| fs::read_link(fd.path()).ok()).any(|link| link.to_str() == Some(&socket))
-    };
-    pids.iter().find(|(_, pid)| has(**pid)).map(|(node, _)| *node)
-}
-
-/// The inode of the socket that is bound to it and connected.
-fn inode(port: SocketAddr) -> Option<u64> {
-    let local = format!("0100007F:{:04X}", port.port());
-    let table = fs::read_to_string("/proc/net/tcp").ok()?;
-    let inode = |line: &str| {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        (words.get(1) == Some(&&*local)).then(|| words.get(9)?.parse::<u64>().ok()).flatten()
-    };
-    table.lines().find_map(inode).filter(|inode| *inode != 0)
+/// Returns the node that calls, and the bytes that were read to find out. A caller's greeting contains its own address.
+async fn who(caller: &mut TcpStream, addresses: &BTreeMap<u64, SocketAddr>) -> io::Result<(u64, Vec<u8>)> {
+    let mut greeting = Vec::with_capacity(CHUNK_BYTES);
+    while greeting.len() < CHUNK_BYTES && caller.read_buf(&mut greeting).await? > 0 {
+        let text = String::from_utf8_lossy(&greeting);
+        if let Some((&node, _)) = addresses.iter().find(|(_, address)| text.contains(&address.to_string())) {
+            return Ok((node, greeting));
+        }
+    }
+    Err(io::ErrorKind::ConnectionRefused.into())
 }
 
 #[tokio::test]
 async fn the_board_cuts_one_direction_of_one_pair() {
     let behind = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
-    let board = Board::start(&BTreeMap::from([(2, behind.local_addr().expect("it is bound"))])).await;
-    board.is(1, std::process::id());
+    let address = behind.local_addr().expect("it is bound");
+    let board = Board::start(&BTreeMap::from([(1, address), (2, address)])).await;
     let mut ours = TcpStream::connect(board.addresses[&2]).await.expect("the proxy is there");
+    let greeting = format!("from {}", board.addresses[&1]).into_bytes();
+    ours.write_all(&greeting).await.expect("into the wire");
     let (mut theirs, _) = behind.accept().await.expect("the proxy calls on");
+    let mut greeted = vec![0; greeting.len()];
+    theirs.read_exact(&mut greeted).await.expect("the greeting is passed on");
+    assert_eq!(greeted, greeting);
     board.block(1, 2);
     ours.write_all(b"there").await.expect("into the wire");
     theirs.write_all(b"back").await.expect("into the wire");

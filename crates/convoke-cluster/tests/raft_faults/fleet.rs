@@ -95,7 +95,6 @@ impl Fleet {
             .stderr(log)
             .spawn()
             .expect("this program runs again");
-        self.board.is(id, child.id());
         self.processes.insert(id, child);
     }
 
