@@ -15,14 +15,14 @@ use convoke::{
     },
 };
 use convoke_testing::{eventually_within, servers::NatsServer};
-use futures_util::TryStreamExt as _;
+use futures_util::{FutureExt as _, TryStreamExt as _};
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::watch,
     time::{Instant, interval, sleep},
 };
 
-use crate::ledger::{EVENTS, Ledger, PATIENCE, Posted, enter, gaps, in_group, reports, start};
+use crate::ledger::{EVENTS, Ledger, PATIENCE, Posted, enter, gaps, in_group, reports, saves_end, start};
 
 const BACK_UP: &str =
     "CREATE TABLE old_entries AS TABLE entries; CREATE TABLE old_claims AS TABLE convoke_claims;
@@ -318,10 +318,8 @@ async fn the_store_of_busy_groups_levels_off_and_a_long_downtime_repeats_nothing
         node
     };
     let jetstream = nats::async_nats::jetstream::new(nats::async_nats::connect(server.url()).await.unwrap());
-    let size = async |stream: &str| {
-        let state = jetstream.get_stream(stream).await.unwrap().cached_info().state.clone();
-        (state.bytes, state.messages)
-    };
+    let state = async |stream: &str| jetstream.get_stream(stream).await.unwrap().cached_info().state.clone();
+    let size = async |stream: &str| state(stream).map(|state| (state.bytes, state.messages)).await;
     let has_runs = async |runs: i64| {
         eventually_within(PATIENCE, "the events are handled", async || {
             i64::try_from(tally.borrow().runs.len()).unwrap() == runs
@@ -354,6 +352,7 @@ async fn the_store_of_busy_groups_levels_off_and_a_long_downtime_repeats_nothing
     // Claims that last would reach two for each number. The level is a tenth of that, plus the server's delay in expiring them.
     assert!(claims < u64::try_from(events).unwrap() * 3 / 2, "{levels:?}");
     assert!(progress_bytes < 32 << 10, "{progress_bytes}");
+    saves_end(async || state("KV_CONVOKE_INBOX").await.last_sequence).await;
     node.stop().await;
 
     sleep(retention).await; // the passing of the retention is what is tested

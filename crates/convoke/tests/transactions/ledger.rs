@@ -79,7 +79,7 @@ pub(crate) async fn start(app: App, nats: nats::Config, pool: &PgPool) -> Node {
 }
 
 /// Waits until a count of saves has stood still for longer than their interval.
-async fn saves_end(saves: impl AsyncFn() -> u64) {
+pub(crate) async fn saves_end(saves: impl AsyncFn() -> u64) {
     eventually_within(PATIENCE, "the progress is saved", async || {
         let before = saves().await;
         tokio::time::sleep(Duration::from_secs(3)).await;
