@@ -69,12 +69,13 @@ async fn an_idle_connection_outlives_the_header_timeout_and_ends_with_its_own() 
         .keep_alive_idle(Duration::from_millis(600));
     let server = Server::start(config).await;
     let mut client = Client::connect(server.address).await;
+    // The server's clock starts when it has written the answer, which may be long before the client reads it.
+    let started = Instant::now();
     client.send("GET / HTTP/1.1\r\nhost: a\r\n\r\n").await;
     client.answer().await.expect_ok("hello");
-    let started = Instant::now();
     client.closed().await;
     let taken = started.elapsed();
-    assert!(taken >= Duration::from_millis(590) && taken < Duration::from_millis(1600), "{taken:?}");
+    assert!(taken >= Duration::from_millis(600) && taken < Duration::from_millis(1600), "{taken:?}");
 }
 
 #[tokio::test]
@@ -318,8 +319,8 @@ async fn an_upload_that_does_not_go_on_or_is_too_long_ends() {
 async fn a_client_that_takes_nothing_of_its_answer_is_given_up() {
     let server = Server::start(ServeConfig::default().write_timeout(SHORT)).await;
     let mut client = Client::connect(server.address).await;
-    client.send("GET /big HTTP/1.1\r\nhost: a\r\n\r\n").await;
     let started = Instant::now();
+    client.send("GET /big HTTP/1.1\r\nhost: a\r\n\r\n").await;
     let mut tick = interval(Duration::from_millis(20));
     while client.try_send("x").await.is_ok() {
         assert!(started.elapsed() < PATIENCE, "the connection is held for ever");
