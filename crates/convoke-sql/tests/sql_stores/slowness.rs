@@ -72,13 +72,16 @@ async fn a_locked_table_replaces_each_connection_at_most_once() {
     let before = proxy.connections();
     let mut lock = admin.begin().await.expect("a transaction");
     raw_sql("LOCK TABLE convoke_claims").execute(&mut *lock).await.expect("the lock");
+    let seconds = if convoke_conformance::is_soak() { 30 } else { 6 };
     let unlock = async {
-        sleep(Duration::from_secs(if convoke_conformance::is_soak() { 30 } else { 6 })).await;
+        sleep(Duration::from_secs(seconds)).await;
         lock.rollback().await.expect("the lock ends");
     };
     join(claim_all(&stores, LONG), unlock).await;
     let opened = proxy.connections() - before;
-    assert!(opened <= 2 * CLAIM_CONNECTIONS + 2, "{opened} connections were opened");
+    // Between two waves of callers, the stores may close all but three connections. They do so at most every 12 s.
+    let reopened = seconds / 12 * (CLAIM_CONNECTIONS - 3);
+    assert!(opened <= 2 * CLAIM_CONNECTIONS + 2 + reopened, "{opened} connections were opened");
 }
 
 #[tokio::test]
