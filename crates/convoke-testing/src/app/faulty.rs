@@ -205,6 +205,7 @@ impl FaultyWorld {
         let node = match app.stores(life.stores(&self.stores.stores)).start().await {
             Ok(node) => node,
             Err(error) => {
+                life.end_if_a_call_was_lost().await;
                 self.state.send_replace(FaultyState::Failed(error.to_string()));
                 return;
             }

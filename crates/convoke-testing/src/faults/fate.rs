@@ -65,6 +65,10 @@ impl LossError for StoreError {
 }
 
 impl CallFate {
+    pub(crate) fn is_loss(&self) -> bool {
+        self.loss.is_some()
+    }
+
     /// The call, as it goes. What is delayed beyond its deadline is lost.
     pub(crate) async fn befall<T, E: LossError>(
         self,

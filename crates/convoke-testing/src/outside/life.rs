@@ -27,6 +27,7 @@ pub struct Life {
     turns: Option<(Arc<Turns>, usize)>,
     calls: Mutex<Vec<Cow<'static, str>>>,
     handled: AtomicBool,
+    lost_a_call: AtomicBool,
     ended: watch::Sender<bool>,
     ledger: Arc<Ledger>,
     /// What the broker sees the end of.
@@ -37,10 +38,18 @@ impl Life {
     /// Creates a life without a crash.
     #[must_use]
     pub fn new(ledger: Arc<Ledger>) -> Self {
-        let ended = watch::Sender::new(false);
-        let (calls, links) = (Mutex::default(), Mutex::default());
-        let handled = AtomicBool::new(false);
-        Self { last: None, faults: None, mortal: false, turns: None, calls, handled, ended, ledger, links }
+        Self {
+            last: None,
+            faults: None,
+            mortal: false,
+            turns: None,
+            calls: Mutex::default(),
+            handled: AtomicBool::new(false),
+            lost_a_call: AtomicBool::new(false),
+            ended: watch::Sender::new(false),
+            ledger,
+            links: Mutex::default(),
+        }
     }
 
     /// Sets the crash point.
@@ -119,7 +128,15 @@ impl Life {
         let Some(plan) = &self.faults else { return self.call(name, call).await };
         let _in_transit = plan.enter();
         let fate = plan.fate(&name);
+        self.lost_a_call.fetch_or(fate.is_loss(), Ordering::Relaxed);
         self.call(name, fate.befall(by, call)).await
+    }
+
+    /// Crashes the node if an injected fault may explain why it failed to start, so that it is started again.
+    pub(crate) async fn end_if_a_call_was_lost(&self) {
+        if self.lost_a_call.load(Ordering::Relaxed) {
+            self.end().await
+        }
     }
 
     /// Adds a line to the ledger.
