@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+from desk import ANN, BOB, PAUSED, Desk
 from lab import (
     CONCURRENT_CHECKS,
     FIXTURES,
@@ -33,6 +34,7 @@ from wire import Nats
 Expected = dict[str, Any]
 
 FORMAT_1 = "f89cd0b"
+WITHOUT_QUEUE = "f55da368"
 
 expired: set[str] = set()
 
@@ -202,25 +204,29 @@ def bank_jobs(lab: Lab, expected: Expected, store: str) -> None:
         expect(f"the job {name}", lab.json(1, "GET", f"/job/{name}"), expected["jobs"][name])
 
     def enqueue_again(name: str) -> None:
-        """Without a broker, timers and dead letters end with the process."""
+        """Without a broker, the timers and dead letters of 0.1.2 ended with the process."""
         lab.json(1, "POST", f"/review/{name}/{expected['waits'][name]}")
 
+    was_in_memory = store == "sqlite" and expected["release"] == WITHOUT_QUEUE
     is_unchanged("acme/done")
     if store != "nats" or younger(expected, 1, "dead-lettered jobs on NATS"):
         is_unchanged("acme/failed")
         is_unchanged("acme/cancelled")
-        if store == "sqlite":
+        if was_in_memory:
             enqueue_again("acme/failed")
+        elif store == "sqlite":
+            lab.output(program("convoke"), "dead", "replay", "--yes", DATABASE_URL=lab.database_url(store))
         else:
             lab.convoke("dead", "replay", "--yes")
         ends("acme/failed", "declined approved")
     if store == "nats" and not younger(expected, 29, "workflows on NATS"):
         return
-    if store == "sqlite":
+    if was_in_memory:
         lab.json(1, "POST", "/approve/acme/answered")
         enqueue_again("acme/answered")
         enqueue_again("acme/overdue")
-    ends("acme/answered", "declined approved")
+    # Without a broker, nobody could answer while the node was down.
+    ends("acme/answered", "declined timeout" if store == "sqlite" and not was_in_memory else "declined approved")
     ends("acme/overdue", "declined timeout")
     if younger(expected, 29, "a handler that waits"):
         is_unchanged("acme/open")
@@ -230,6 +236,80 @@ def bank_jobs(lab: Lab, expected: Expected, store: str) -> None:
         lab.json(1, "POST", "/decline/globex/open")
         ends("globex/open", "approved declined")
     expect("transaction steps that ran again", lab.runs(1, "reserve"), [])
+
+
+def help_desk(lab: Lab, expected: Expected, setup: str, has_edition: bool) -> None:
+    desk = Desk(lab, setup, version=2)
+    desk.start(has_edition)
+    expect("the pauses", desk.get("/pauses"), expected["pauses"])
+    desk_replies(desk, expected)
+    desk_models(desk, expected)
+    expect("another caller's workflow", lab.ask(1, "GET", "/escalate/urgent", headers={"x-caller": BOB})[0], 404)
+    if younger(expected, 29, "a handler that waits"):
+        desk.post("/answer", f"{BOB} urgent solved")
+        reply = lab.until("the workflow", lambda: desk.get("/escalate/urgent").get("reply"))
+        expect("the workflow's step, caller and event", reply, f"{expected['page']} {ANN} urgent solved")
+    desk_backlog(desk, expected)
+    if expected["ranges"]:
+        expect("the ranges of the groups", desk.ranges(), expected["ranges"])
+    expect("reported losses", [code for code in desk.get("/problems") if re.search("pairing_changed|gap|incomplete", code)], [])
+
+    # An edition changes no stored format.
+    lab.stop("k1")
+    desk.start(not has_edition)
+    expect("the pauses after their end", desk.get("/pauses"), {})
+    desk_replies(desk, expected)
+
+
+def desk_replies(desk: Desk, expected: Expected) -> None:
+    for message, reply in expected["replies"].items():
+        expect(f"the reply for {message}", desk.post("/add", message, message.split()[2]), reply)
+    expect("a retry by a caller who has lost the role", desk.send("/add", "acme/ann/admin t-0 first", "first")[0], 403)
+    expect("commands that ran", desk.runs("add"), [])
+
+
+def desk_models(desk: Desk, expected: Expected) -> None:
+    """An erasure leaves the service's own data alone, but a new read model does not get the erased event."""
+    notes = sorted([*expected["replies"], *expected["outbox"]])
+    desk.wait_for("index", expected["outbox"])
+    if desk.store != "nats":
+        expect("the stored notes", sorted(desk.get("/stored")), notes)
+    expect("the rebuilt notes", sorted(desk.get("/rebuilt")), [note for note in notes if note != expected["erased"]])
+    entries = desk.convoke("history", "--key", "t-0", "--tenant", "acme")["entries"]
+    expect("the callers in a key's history", [entry["caller"] for entry in entries if entry["name"] == "desk.noted.v1"], ["ann", "bob", "bob", "bob"])
+
+
+def desk_backlog(desk: Desk, expected: Expected) -> None:
+    """Each message that was waiting runs once, for its caller and in its key's order, unless it is erased."""
+    def by_key(messages: list[str]) -> list[str]:
+        return sorted(messages, key=lambda message: (message.partition("/")[0], message.split()[1]))
+
+    expect("the dead letters", desk.letters(), expected["letters"])
+    desk.convoke("dead", "replay", "--handler", "audit")
+    desk.lab.until("a job that can be cancelled", lambda: desk.post(f"/cancel/{expected['far']}", f"{ANN} - -"))  # it may be moving to NATS
+    desk.erase("private")
+    desk.post("/announce", expected["announced"])  # a duplicate
+    last = [f"{ANN} {ticket} last" for ticket in ("t-0", "erased")]  # whatever wrongly runs for these keys precedes them
+    for message in last:
+        desk.post("/add", message, message.split()[1])
+    for handler in PAUSED:
+        expect(f"runs of {handler} during its pause", desk.runs(handler), [])
+        desk.convoke("resume", handler, "--service", "desk")
+    new = expected["outbox"] + last
+    backlog = {"mail": expected["waiting"] + new, "audit": expected["blocked"] + new, "index": new, "remind": expected["jobs"]}
+    backlog = {handler: [message for message in messages if not message.startswith(f"{ANN} private")] for handler, messages in backlog.items()}
+    for handler, messages in backlog.items():
+        desk.wait_for(handler, messages)
+    expect("the jobs", sorted(desk.runs("remind")), sorted(backlog.pop("remind")))
+    for handler, messages in backlog.items():
+        expect(f"the events of {handler}", by_key(desk.runs(handler)), by_key(messages))
+
+
+def pairing(lab: Lab, _: Expected, store: str) -> None:
+    """Gives each side another partner. If it had forgotten its pairing, there would be none to replace."""
+    desk = Desk(lab, store, version=2)
+    for side, flag in (("the store", "--without-broker"), ("NATS", "--in-nats")):
+        expect(f"{side} had a partner", bool(desk.convoke("store", "adopt", "--service", "desk", flag)["replaced"]), True)
 
 
 def three_nodes(lab: Lab, expected: Expected) -> None:
@@ -272,12 +352,14 @@ def migrate(lab: Lab, arguments: list[str]) -> None:
 
 def check(path: Path, migration: Migration = migrate) -> None:
     kind, _, store = path.stem.partition("-")
-    expected, is_format_1 = json.loads(path.read_text()), path.parent.name == FORMAT_1
+    expected, is_format_1 = json.loads(path.read_text()) | {"release": path.parent.name}, path.parent.name == FORMAT_1
     with Lab() as lab:
         lab.extract(path)
         lab.migration = migration if is_format_1 else None
-        if kind in ("orders", "keeper", "bank"):
-            {"orders": orders, "bank": bank, "keeper": format_1_keeper if is_format_1 else keeper}[kind](lab, expected, store)
+        if kind in ("desk", "desk2027"):
+            help_desk(lab, expected, store, has_edition=kind == "desk2027")
+        elif kind in ("orders", "keeper", "bank", "pairing"):
+            {"orders": orders, "bank": bank, "pairing": pairing, "keeper": format_1_keeper if is_format_1 else keeper}[kind](lab, expected, store)
         else:
             {"three-nodes": three_nodes, "mini-cloud": mini_cloud, "file-store": file_store}[path.stem](lab, expected)
 
