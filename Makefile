@@ -2,16 +2,16 @@
 
 # The programs in compat/ belong to a release: they are not linted or documented.
 CURRENT := --workspace --exclude compat-programs
-ALL := $(CURRENT) --all-targets --all-features
+EVERY_TARGET := $(CURRENT) --all-targets --all-features
 # Without cargo-nextest the tests run under plain cargo.
 NEXTEST := $(shell cargo nextest --version >/dev/null 2>&1 && echo yes)
 SKIP_LOG := $(CURDIR)/target/skipped-tests.txt
 # The release whose nodes `make soak` replaces under load.
-OLD_RELEASE := f55da368
+OLD_RELEASE := 84001220
 
 THREE_NODES := start-cluster start-node1 start-node2 start-node3 clean
 
-.PHONY: $(THREE_NODES) help run demo test test-quick test-build test-run test-docs compat compat-build compat-run matrix verify contracts instructions docs portable fix soak bench-quick bench
+.PHONY: $(THREE_NODES) help run demo test test-all test-quick test-build test-run test-docs compat compat-build compat-run matrix verify contracts instructions docs portable fix soak bench-quick bench
 
 help: ## Show this list
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):.*## (.*)/  \1\t\2/' | expand -t 16
@@ -28,17 +28,25 @@ clean: ## Remove its logs and databases
 $(THREE_NODES):
 	@$(MAKE) --no-print-directory -C examples/three-nodes $@
 
-test: test-build ## Run the tests with real servers (found, or fetched into target/tools)
+test: ## Run the main tests on real NATS and Redis, without root; with ALL=1, run all tests
+ifeq ($(ALL),1)
+	@$(MAKE) --no-print-directory test-all
+else
+	@scripts/test-main.sh
+endif
+
+test-all: test-build
 	@$(MAKE) --no-print-directory --keep-going test-docs test-run
 	@if [ -s "$(SKIP_LOG)" ]; then echo "These tests were skipped, because a tool is missing:"; sort -u "$(SKIP_LOG)"; fi
 
-# It names the whole workspace and all features, as `make test` does, so that the two share their dependencies.
+# It names the whole workspace and all features, as `make test ALL=1` does, so that the two share their dependencies.
 test-quick: ## Run the tests that need no server, in a few minutes; needs cargo-nextest
 	cargo nextest run --locked --workspace --all-features --profile quick --lib \
 		--config profile.dev.package.convoke-cluster.opt-level=0 \
 		$(addprefix --test ,calls delivery flows leaders conformance wire)
 
 test-build:
+	scripts/get-servers.sh nats redis postgres
 	scripts/get-servers.sh & cargo test --locked --workspace --all-features --no-run && wait $$!
 
 test-run: export CONVOKE_SKIP_LOG = $(SKIP_LOG)
@@ -62,7 +70,7 @@ compat-run:
 	compat/run-programs.py; programs=$$?; compat/open-fixtures.py && compat/test-migration.py && exit $$programs
 
 compat-build:
-	@# Naming an example selects the features of the tests, so Cargo reuses what `make test` compiled.
+	@# Naming an example selects the features of the tests, so Cargo reuses what `make test ALL=1` compiled.
 	cargo build --locked --workspace --all-features --example events \
 		$(addprefix --bin ,'compat-*' 'run-*' convoke orders three-nodes-embedded node file-store)
 
@@ -72,7 +80,7 @@ matrix: ## Run the conformance suites and the order system on old and new versio
 verify: ## Check format, lints, docs, packages, deployment, contracts, instructions, licences; print the size
 	cargo fmt --all --check
 	scripts/lint-scripts.sh
-	cargo clippy --locked $(ALL) -- -D warnings
+	cargo clippy --locked $(EVERY_TARGET) -- -D warnings
 	@# With `--examples`, Cargo reuses the libraries that it checked for the lints.
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked $(CURRENT) --all-features --no-deps --lib --bins --examples
 	cargo check --locked -p orders
@@ -105,14 +113,14 @@ portable: ## Check each crate and feature by itself, the clusters for Windows, a
 	scripts/image.sh
 
 fix: ## Write what can be written: lints, then format
-	cargo clippy --fix --allow-dirty --allow-staged $(ALL)
+	cargo clippy --fix --allow-dirty --allow-staged $(EVERY_TARGET)
 	cargo fmt --all
 
 soak: export CONVOKE_PROPTEST_CASES = 1000000
 soak: export CONVOKE_SOAK = 1
 soak: export CONVOKE_REQUIRE_SERVERS = 1
 soak: export CONVOKE_OLD_BIN = $(CURDIR)/target/releases/$(OLD_RELEASE)/bin
-soak: ## Run all tests in their long form, including those that `make test` leaves out
+soak: ## Run all tests in their long form, including those that `make test ALL=1` leaves out
 	scripts/get-servers.sh
 	scripts/build-release.sh $(OLD_RELEASE)
 	cargo test --profile soak --locked --workspace --all-features --no-fail-fast --lib --tests

@@ -4,7 +4,8 @@
 # and etcd to the benchmarks.
 # What PATH has is taken when it is new enough; the rest goes into target/tools, where the tests look first.
 # Usage: scripts/get-servers.sh [nats] [redis] [haproxy] [nginx] [postgres] [pgbouncer] [browser] [python] [valgrind] [linters] [etcd]
-# Without arguments it gets what the tests use. The proxies, the browser and the Python packages are then optional, unless CI or
+# NATS and Redis need no root. Some of the others are installed with apt.
+# Without arguments it gets what all tests use. The proxies, the browser and the Python packages are then optional, unless CI or
 # CONVOKE_REQUIRE_SERVERS is set.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -94,13 +95,33 @@ from_debian() {
         || die "$1 cannot be installed; put $2 on PATH"
 }
 
-# Debian keeps the program itself in redis-tools, under another name, and decides by the name what to be.
-# With that package alone there is no service that would be started.
+# unpack_into <folder> <package>...: needs no root. If the system's package lists are missing or stale, it fetches its own.
+unpack_into() (
+    rm -rf "$1"
+    mkdir -p "$1/lists/partial" && cd "$1" && shift || exit
+    own_lists=(-qq -o "Dir::State::Lists=$PWD/lists" -o "Dir::Cache=$PWD/lists" -o "APT::Sandbox::User=$(id -un)")
+    apt-get download -qq "$@" >/dev/null 2>&1 \
+        || { apt-get "${own_lists[@]}" update >/dev/null && apt-get "${own_lists[@]}" download "$@" >/dev/null; } || exit
+    for package in *.deb; do dpkg-deb -x "$package" . || exit; done
+    rm -rf lists ./*.deb
+)
+
+# Debian keeps the server in redis-tools, under another name, and the program decides by its name what to be.
 get_redis() {
     found redis-server "$REDIS_AT_LEAST" REDIS_SERVER && return
-    [ -x /usr/bin/redis-check-rdb ] || from_debian redis-tools "redis-server $REDIS_AT_LEAST or newer"
-    ln -sf /usr/bin/redis-check-rdb "$TOOLS/redis-server"
-    found redis-server "$REDIS_AT_LEAST" REDIS_SERVER || die "Debian's redis here is older than $REDIS_AT_LEAST"
+    local needed="install redis-server $REDIS_AT_LEAST or newer and put it on PATH: \`brew install redis\` on macOS, or your system's package"
+    command -v apt-get >/dev/null && command -v dpkg-deb >/dev/null || die "$needed"
+    say "taking redis-server out of Debian's package"
+    unpack_into "$TOOLS/redis" redis-tools libatomic1 libjemalloc2 liblzf1 || die "failed to download Redis; $needed"
+    mv "$TOOLS/redis/usr/bin/redis-check-rdb" "$TOOLS/redis/redis-server"
+    rm -f "$TOOLS/redis-server"
+    cat >"$TOOLS/redis-server" <<'WRAPPER'
+#!/bin/sh
+folder=$(dirname "$(readlink -f "$0")")/redis
+LD_LIBRARY_PATH=$(echo "$folder"/usr/lib/*-linux-*) exec "$folder/redis-server" "$@"
+WRAPPER
+    chmod +x "$TOOLS/redis-server"
+    found redis-server "$REDIS_AT_LEAST" REDIS_SERVER || die "this system's package of Redis is too old or does not run; $needed"
 }
 
 get_haproxy() {
@@ -116,14 +137,7 @@ unpacked() {
     local name=${2##*/} package=$TOOLS/$1-package
     command -v apt-get >/dev/null && command -v dpkg-deb >/dev/null || die "$3"
     say "taking $name out of Debian's package"
-    rm -rf "$package"
-    mkdir -p "$package"
-    (
-        cd "$package"
-        apt-get download -qq "$1" >/dev/null 2>&1 \
-            || { as_root apt-get update -qq && apt-get download -qq "$1" >/dev/null; }
-        dpkg-deb -x "$1"_*.deb .
-    ) || die "$1 cannot be downloaded; $3"
+    unpack_into "$package" "$1" || die "$1 cannot be downloaded; $3"
     [ -x "$package/$2" ] || die "Debian's package $1 here has no $name in it; $3"
     mv "$package/$2" "$TOOLS/$name"
     rm -rf "$package"

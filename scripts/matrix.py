@@ -7,7 +7,7 @@ Usage: scripts/matrix.py [--quick] [SERVER..]    for example: scripts/matrix.py 
 
 Servers are installed into target/tools/versions. They come from conda-forge (with micromamba) and Debian, and nats-server comes
 from PyPI. One that cannot be installed is reported, and fails the run only if CI or CONVOKE_REQUIRE_SERVERS is set.
-The test executables are those that `make test` builds. Keep docs/operations/servers.md in step with ROWS.
+The test executables are those that `make test ALL=1` builds. Keep docs/operations/servers.md in step with ROWS.
 """
 
 import json
@@ -78,7 +78,7 @@ def run_installer(command: list[str], **variables: str) -> str:
 
 
 def default(server: str) -> Path:
-    """Returns the executable that `make test` uses."""
+    """Returns the executable that `make test ALL=1` uses."""
     # The last line is `get-servers: <name> <version>: <path>`.
     return ROOT / run_installer(["scripts/get-servers.sh", server]).strip().rsplit(": ", 1)[-1]
 

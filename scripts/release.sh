@@ -19,8 +19,8 @@ version=$(sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' Carg
 ! git rev-parse -q --verify "refs/tags/v$version" >/dev/null || die "v$version was released: raise the version in Cargo.toml"
 cargo semver-checks --version >/dev/null 2>&1 || die "cargo-semver-checks is missing: run cargo install --locked cargo-semver-checks"
 
-# The releases up to 0.1.2, which is f55da368, have no tag.
-last=$(git describe --tags --abbrev=0 --match 'v[0-9]*' 2>/dev/null || echo f55da368)
+# The releases up to 0.1.3, which is 84001220, have no tag.
+last=$(git describe --tags --abbrev=0 --match 'v[0-9]*' 2>/dev/null || echo 84001220)
 git rev-parse -q --verify "$last^{commit}" >/dev/null || die "the last release, $last, is not in this clone: run git fetch --unshallow --tags"
 released=()
 for manifest in crates/*/Cargo.toml; do
@@ -34,7 +34,8 @@ cargo semver-checks "${released[@]}" --baseline-rev "$last" --release-type minor
 
 if [ -z "$dry_run" ]; then
     grep -q "^## \[$version\]" CHANGELOG.md || die "CHANGELOG.md has no section [$version]: name what is under [Unreleased]"
-    CONVOKE_REQUIRE_SERVERS=1 make test compat verify portable
+    make test
+    CONVOKE_REQUIRE_SERVERS=1 make test ALL=1 compat verify portable
 fi
 # Each crate that is published is built from its package, beside the packages of the others.
 cargo publish --workspace "${unpublished[@]}" --locked --dry-run

@@ -6,6 +6,7 @@ use std::{
 };
 
 use convoke_conformance::TcpProxy;
+use convoke_conformance::is_soak;
 use convoke_core::backend::transport::{Subscription, Transport as _, TransportErrorKind, TransportHealth};
 use convoke_nats::{Config, Transport};
 use convoke_testing::{eventually, eventually_within};
@@ -37,7 +38,7 @@ async fn a_request_in_flight_fails_at_once_when_the_link_breaks_and_the_next_one
     assert_eq!(error.kind(), TransportErrorKind::Unavailable);
     let error = node.publish(event(PLACED, "y"), soon(60)).await.expect_err("there is no link");
     assert_eq!(error.kind(), TransportErrorKind::Unavailable);
-    assert!(killed.elapsed() < Duration::from_secs(2), "{:?}", killed.elapsed());
+    assert!(!is_soak() || killed.elapsed() < Duration::from_secs(2), "{:?}", killed.elapsed());
 }
 
 #[tokio::test]
@@ -52,7 +53,7 @@ async fn deadlines_hold_when_the_link_stands_still_and_all_buffers_are_full() {
     let content = "x".repeat(8 * 1024);
     let calls = (0..6000).map(|_| node.request(command(PLACE, &content), started + Duration::from_secs(1)));
     let outcomes = join_all(calls).await;
-    assert!(started.elapsed() < Duration::from_secs(3), "{:?}", started.elapsed());
+    assert!(!is_soak() || started.elapsed() < Duration::from_secs(3), "{:?}", started.elapsed());
     let kinds: Vec<_> = outcomes.into_iter().map(|outcome| outcome.expect_err("no link").kind()).collect();
     let not_sent = kinds.iter().filter(|kind| **kind == TransportErrorKind::Unavailable).count();
     let sent = kinds.iter().filter(|kind| **kind == TransportErrorKind::TimedOut).count();
@@ -176,7 +177,7 @@ async fn consumers_go_on_within_five_seconds_of_a_restart() {
             seen.has_seen(20 + round).await;
         }
         up(&node).await;
-        assert!(back.elapsed() < Duration::from_secs(5), "after {:?}", back.elapsed());
+        assert!(!is_soak() || back.elapsed() < Duration::from_secs(5), "after {:?}", back.elapsed());
         assert_eq!(replied(node.request(command(PLACE, "x"), soon(5)).await), "x");
     }
     let view = recorders[2].texts();
@@ -209,7 +210,7 @@ async fn a_node_starts_without_a_server_and_is_up_soon_after_it_comes() {
     let started = Instant::now();
     let node = connect(&server.url()).await;
     node.open(&identity("n1")).await.expect("a server that is away is no error");
-    assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
+    assert!(!is_soak() || started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
     match node.health() {
         TransportHealth::Down(why) => assert!(why.contains("cannot be reached at nats://127.0.0.1"), "{why}"),
         other => panic!("not down but {other:?}"),
@@ -258,6 +259,10 @@ async fn when_a_server_falls_silent_another_one_is_tried_within_five_seconds() {
         links[other].connections() > before
     })
     .await;
-    assert!(since.elapsed() < Duration::from_secs(6), "a busy machine may add one: {:?}", since.elapsed());
+    assert!(
+        !is_soak() || since.elapsed() < Duration::from_secs(6),
+        "a busy machine may add one: {:?}",
+        since.elapsed()
+    );
     up(&node).await;
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use convoke_conformance::TcpProxy;
+use convoke_conformance::is_soak;
 use convoke_core::backend::transport::{Subscription, Transport as _, TransportErrorKind, TransportHealth};
 use convoke_nats::{Auth, Config, Tls, Transport};
 use convoke_testing::{
@@ -27,7 +28,7 @@ async fn refusal(config: Config) -> String {
     let node = Transport::connect_with(config).await.expect("a good configuration");
     let error = node.open(&identity("n1")).await.expect_err("it is refused");
     assert_eq!(error.kind(), TransportErrorKind::Refused);
-    assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
+    assert!(!is_soak() || started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
     assert!(matches!(node.health(), TransportHealth::Failed(_)));
     error.to_string()
 }

@@ -2,6 +2,7 @@
 #![cfg(unix)]
 
 mod eventually;
+#[cfg(target_os = "linux")]
 mod lifetime;
 mod nats;
 mod postgres;

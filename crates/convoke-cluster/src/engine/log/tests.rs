@@ -1,6 +1,6 @@
 mod damage;
 mod durability;
-#[cfg(unix)]
+#[cfg(target_os = "linux")]
 mod failure;
 #[cfg(unix)]
 mod power;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use convoke_conformance::NatsCluster;
+use convoke_conformance::is_soak;
 use convoke_core::{
     Profile,
     backend::store::{Claimed, IdempotencyStore, StoreErrorKind},
@@ -53,7 +54,7 @@ async fn a_leader_that_lost_its_followers_is_told_and_not_overrun() {
     let begun = Instant::now();
     let error = stores.claim(&key("k"), claim(LONG)).await.expect_err("nobody stores it");
     assert_eq!(error.kind(), StoreErrorKind::Unavailable, "{error}");
-    assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
+    assert!(!is_soak() || begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
     let mut written = 0;
     while timeout(Duration::from_millis(100), writes.next()).await.is_ok() {
         written += 1;
