@@ -146,7 +146,10 @@ impl Stores {
     async fn claim_record(&self, key: &ClaimKey, claim: Claim) -> Result<Claimed, StoreError> {
         let (began, mut stale_fence) = (Instant::now(), None);
         self.inner.layout.confirm().await?;
-        if let Some(recent) = self.inner.recent_fences.get(self.inner.keys.slot_of_claim(key)) {
+        // An exclusive key is claimed again and again, so just after Redis was emptied, a shared fence could be one that it has had.
+        if !key.is_exclusive_key()
+            && let Some(recent) = self.inner.recent_fences.get(self.inner.keys.slot_of_claim(key))
+        {
             let set = self.set_nx_claim(key, claim, recent.fence);
             match self.inner.link.one_attempt(RedisOperation::Command(&set)).await {
                 Ok(Value::Okay) if !recent.is_stale() => {

@@ -1,6 +1,7 @@
 //! An application's own writes, made in one step with the outcome of its handler.
 
 use std::fmt;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use convoke_core::backend::store::StoreError;
@@ -13,12 +14,15 @@ use crate::slot::Slot;
 const PARTS_MAX: usize = 512;
 /// Bytes of the keys and values of all commits of one handler.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The values of one command in the script. Lua's `unpack` takes fewer than 8,000. It is even, so that a field stays with its value.
+const COMMAND_VALUES_MAX: usize = 4096;
 
 /// Redis writes that are committed atomically with a handler's outcome and staged messages. Pass them to
 /// `cx.commit_with`.
 ///
-/// If a condition fails, nothing is written and the handler runs again. After 16 consecutive conflicts, the
-/// attempt ends in a fault. A condition sees the writes of the handler's earlier `Commit`s. A write to a key
+/// If a condition fails, nothing is written and the handler runs again after a short backoff, without using an
+/// attempt. Read the key in the handler: if it stages the same failing conditions 16 times in a row, that is a fault.
+/// A condition sees the writes of the handler's earlier `Commit`s. A write to a key
 /// of a different type fails, and nothing is written.
 ///
 /// ```
@@ -42,7 +46,7 @@ pub struct Commit {
     writes: Vec<CommitPart>,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Hash)]
 struct CommitPart {
     key: String,
     what: &'static str,
@@ -209,16 +213,30 @@ impl Commit {
 
     /// Adds its conditions and then its writes to the arguments of a script that has these keys.
     pub(crate) fn add_parts<'a>(&self, call: ScriptCall<'a>, keys: &[&str]) -> ScriptCall<'a> {
-        self.parts().fold(call, |call, CommitPart { key, what, values }| {
+        self.commands().fold(call, |call, (CommitPart { key, what, .. }, values)| {
             let known = keys.iter().position(|known| known == key).expect("`add_keys` added it");
             let call = call.text(known + 1).text(what).text(values.len());
             values.iter().fold(call, |call, value| call.bytes(value))
         })
     }
 
-    /// The number of its conditions and writes.
+    /// The number of parts that `add_parts` adds.
     pub(crate) fn len(&self) -> usize {
-        self.conditions.len() + self.writes.len()
+        self.commands().count()
+    }
+
+    /// All conditions and writes with their values. A write of many fields becomes several.
+    fn commands(&self) -> impl Iterator<Item = (&CommitPart, &[Vec<u8>])> {
+        self.parts().flat_map(|part| {
+            let without_values = part.values.is_empty().then_some(&part.values[..]);
+            part.values.chunks(COMMAND_VALUES_MAX).chain(without_values).map(move |values| (part, values))
+        })
+    }
+
+    pub(crate) fn conditions_digest<'a>(commits: impl Iterator<Item = &'a Self>) -> u64 {
+        let mut digest = DefaultHasher::new();
+        commits.for_each(|commit| commit.conditions.hash(&mut digest));
+        digest.finish()
     }
 }
 

@@ -63,6 +63,10 @@ impl OutboxStore for Stores {
         Ok(())
     }
 
+    fn conditions_digest(&self, writes: &[Writes]) -> Option<u64> {
+        Some(Commit::conditions_digest(writes.iter().filter_map(Writes::get)))
+    }
+
     fn commit<'a>(
         &'a self,
         outbox: &'a RelaySettings,

@@ -29,7 +29,9 @@ use tokio::{
 };
 
 use crate::{
-    base::error::{code_of, describe, ends_connection, is_outage, is_stale_statement, store_error},
+    base::error::{
+        CONFLICTS, code_of, describe, ends_connection, is_outage, is_stale_statement, store_error,
+    },
     database::{SqlDatabase, SqlValue, row_security::SET_CALLER, within},
     pool::{Lanes, connection::LaneConnection, shared_transaction::SharedTransactions, turns::HandlerTurns},
     records::{claims::Claims, outbox::OutboxSlots},
@@ -212,6 +214,10 @@ impl<D: SqlDatabase> OpenTransaction for HandlerTransaction<D> {
             connection.discard(error.to_string());
         }
         is_stale
+    }
+
+    fn is_conflict(&self, error: &(dyn std::error::Error + 'static)) -> bool {
+        CONFLICTS.contains(&&*code_of(error))
     }
 
     fn complete_claims<'a>(

@@ -1,6 +1,8 @@
 #[cfg(feature = "_sql")]
 mod database;
 mod faulty;
+#[cfg(all(feature = "redis", unix))]
+mod redis;
 mod settle;
 mod setup;
 mod stores;

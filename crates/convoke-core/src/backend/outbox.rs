@@ -23,6 +23,9 @@ pub use admin::{OutboxAdmin, OutboxPage, OutboxPart, RowInfo, WaitingRow, unknow
 pub use awaited_rows::AwaitedRows;
 pub use split_commit::{RowsBySlot, SplitCommit};
 
+pub(crate) const UNSUPPORTED_WRITES: &str = "this node's stores do not support these writes: set REDIS_URL, or pass the \
+    matching stores to `.stores(..)`. A `TestApp` replaces the stores, so start it with `TestApp::of(app).redis()`";
+
 /// A transactional outbox. It commits a handler's staged messages with its outcome, and serves them to one
 /// relay at a time.
 ///
@@ -61,9 +64,7 @@ pub trait OutboxStore: Send + Sync + 'static {
     /// Returns `Refused` with a description of the problem.
     fn check(&self, writes: &Writes, routing: RoutingKey<'_>) -> Result<(), StoreError> {
         let _ = (writes, routing);
-        Err(StoreError::refused(
-            "this node's stores do not support these writes: pass the matching stores to `.stores(..)`",
-        ))
+        Err(StoreError::refused(UNSUPPORTED_WRITES))
     }
     /// Atomically stores an outcome or checkpoint, the rows and the writes.
     fn commit<'a>(
@@ -143,6 +144,12 @@ pub trait OutboxStore: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<(), StoreError>> {
         let _ = awaited;
         self.drained(outbox, deadline)
+    }
+    /// Returns a digest of the conditions in writes that conflicted. It tells a condition that never holds from contention. If
+    /// your store wraps another one, forward this method too.
+    #[doc(hidden)]
+    fn conditions_digest(&self, _writes: &[Writes]) -> Option<u64> {
+        None
     }
     /// Returns the store of projections, or `None` if this store cannot commit an application's rows with a position. It does
     /// no I/O. If your store wraps another one, forward this method too.

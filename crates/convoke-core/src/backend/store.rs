@@ -158,6 +158,15 @@ pub struct ClaimKey {
     pub key: String,
 }
 
+impl ClaimKey {
+    /// Returns `true` for the lock of an `exclusive` handler's key.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_exclusive_key(&self) -> bool {
+        self.scope.split(':').nth(1) == Some("exclusive")
+    }
+}
+
 /// A request to claim a key.
 #[doc(alias = "idempotency record")]
 #[derive(Debug, Clone, Copy)]

@@ -26,6 +26,8 @@ pub(crate) struct OutageLines {
     pub(crate) unrecorded: LogLimit,
     /// Messages that their handler postponed.
     pub(crate) postponed: LogLimit,
+    /// Conflicts of messages that have had many.
+    pub(crate) conflicts: LogLimit,
     /// Attempts that lost their claim.
     pub(crate) lost_leases: LogLimit,
     /// Fresh queries that got `NotReady`.

@@ -27,7 +27,7 @@ use crate::{
     runtime::{dispatch::EndpointServer, outbox::CommitError},
 };
 
-pub(crate) use conflicts::Conflicts;
+pub(crate) use conflicts::{Conflicts, NoRerun};
 pub(crate) use lease::{Lease, Leases};
 pub(crate) use owned::OwnedClaim;
 pub(crate) use turn::{Grant, NoTurn, Turn, Waiter, reply_margin};
@@ -70,6 +70,8 @@ pub(crate) enum ClaimEnd<T> {
     Unchecked(StoreError),
     /// The waiter stopped waiting before it got the claim.
     Interrupted,
+    /// The handler's writes conflicted until the caller's deadline.
+    Contended,
     /// The store failed. Only a caller gets this, because a stream waits for the store.
     StoreFailed(StoreError),
     /// The handler ran, and its outcome cannot be stored.
@@ -125,7 +127,8 @@ impl<'a> ClaimedMessage<'a> {
                 Err(NoTurn::Interrupted) => return ClaimEnd::Interrupted,
                 Err(NoTurn::StoreFailed(error)) => return ClaimEnd::StoreFailed(error),
             };
-            let claim = OwnedClaim::new(self, grant, fingerprint);
+            let mut claim = OwnedClaim::new(self, grant, fingerprint);
+            claim.follows_conflict = conflicts.count() > 0;
             if claim.attempt <= 1 && self.is_command() {
                 node.compare_headers(self.key, envelope, true);
             }
@@ -141,9 +144,17 @@ impl<'a> ClaimedMessage<'a> {
                     count.fetch_add(has_run.load(Ordering::Relaxed).into(), Ordering::Relaxed);
                     self.report_lost_lease();
                 }
-                Err(CommitError::Conflict) if conflicts.allow_rerun() => {}
+                Err(CommitError::Conflict(conflict)) => {
+                    match Box::pin(conflicts.back_off(conflict, self.server, self.waiter)).await {
+                        Ok(()) => {}
+                        Err(NoRerun::OutOfTime) => return ClaimEnd::Contended,
+                        Err(NoRerun::Failed(fault)) => {
+                            return ClaimEnd::Unrecorded { fault, attempts: conflicts.count() };
+                        }
+                    }
+                }
                 Err(error) => {
-                    return ClaimEnd::Unrecorded { fault: Fault::new(error), attempts: conflicts.runs() };
+                    return ClaimEnd::Unrecorded { fault: Fault::new(error), attempts: 1 };
                 }
             }
         }

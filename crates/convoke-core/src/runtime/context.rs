@@ -24,7 +24,7 @@ use uuid::Uuid;
 use crate::{
     backend::{
         coordinator::leadership::Fence,
-        outbox::{RoutingKey, Writes},
+        outbox::{RoutingKey, UNSUPPORTED_WRITES, Writes},
         store::{ClaimKey, StoreError},
         transport::Incoming,
     },
@@ -262,9 +262,7 @@ impl Context {
             return Err(StoreError::refused(replay.may_not("write")));
         }
         let Some(relay) = &self.at.node.relay else {
-            return Err(StoreError::refused(
-                "this node's stores do not support these writes: pass the matching stores to `.stores(..)`",
-            ));
+            return Err(StoreError::refused(UNSUPPORTED_WRITES));
         };
         self.check_write()?;
         let writes = Writes::new(writes);

@@ -153,7 +153,7 @@ pub(crate) struct HandlerEndpoint {
     pub(crate) gate: AdmissionGate,
     pub(crate) circuit: HandlerCircuit,
     pub(crate) batch_limit: BatchLimit,
-    /// True while the node is unready, and leaves this handler's requests and jobs to other nodes.
+    /// True while the node is unready, and leaves this handler's messages to other nodes.
     pub(crate) yields: AtomicBool,
     /// True while the node is about to stop, and leaves this handler's jobs to other nodes.
     pub(crate) yields_jobs: AtomicBool,

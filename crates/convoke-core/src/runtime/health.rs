@@ -24,7 +24,7 @@ use crate::{
 
 /// The longest time that a dependency may take to respond before health lists it. Slower ones are checked again
 /// in the background, and make the node unready only if they fail there too.
-const PING_TIMEOUT: Duration = Duration::from_millis(500);
+pub(super) const PING_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The health of a node and its dependencies.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -165,7 +165,7 @@ impl NodeInner {
         };
         // A node that reports itself ready takes requests from that moment.
         if !health.lacks_dependency() {
-            self.endpoints.values().for_each(|handler| handler.yields.store(false, Ordering::Relaxed));
+            self.activity.handlers.iter().for_each(|handler| handler.yields.store(false, Ordering::Relaxed));
         }
         health
     }
@@ -180,11 +180,14 @@ impl NodeInner {
         }
     }
 
-    /// Checks the parts of the health that mean something before the node has consumers and a cluster.
-    pub(crate) async fn starts_unready(&self) -> bool {
+    /// Checks the store and the application's dependencies, which mean something before the node has consumers and a cluster.
+    pub(crate) async fn fails_own_checks(&self, within: Duration) -> bool {
         let store = Subject::Store(self.stores.idempotency.name());
-        let pinged = self.pinged_dependencies(&store, PING_TIMEOUT).await;
-        pinged.into_iter().chain(self.projections.dependencies()).any(|one| is_lacking(&one))
+        self.pinged_dependencies(&store, within).await.iter().any(is_lacking)
+    }
+
+    pub(crate) fn lacks_projection(&self) -> bool {
+        self.projections.dependencies().into_iter().any(|one| is_lacking(&one))
     }
 
     fn broker_dependency(&self, broker: Subject) -> Dependency {

@@ -42,7 +42,7 @@ pub use lag::OutboxLag;
 use lag::SlotLags;
 pub(crate) use task::RelayTask;
 use unit_of_work::UnrelayedRows;
-pub(crate) use unit_of_work::{CommitError, RecordedUnit, UnitOfWork};
+pub(crate) use unit_of_work::{CommitError, Conflict, RecordedUnit, UnitOfWork};
 
 /// The longest time that a small commit may take. The caller's deadline does not shorten it: the handler has run.
 pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);

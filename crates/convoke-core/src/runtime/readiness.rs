@@ -1,4 +1,4 @@
-//! Leaves commands and queries to the service's ready nodes while this one is not ready.
+//! Leaves commands, queries and a group's events to the service's ready nodes while this one is not ready.
 //!
 //! The node stays in its queue groups and replies `NotReady`, which senders retry. So a service whose nodes are all starting
 //! never looks absent. If no other node is ready, this one keeps serving, because the problem may not affect every handler.
@@ -15,8 +15,8 @@ use tokio::{
 use tracing::info;
 
 use crate::{
-    backend::report::{NodeAnswer, NodeQuestion},
-    runtime::{node::NodeInner, report::GATHER_FOR},
+    backend::report::{HandlerReport, NodeAnswer, NodeQuestion, Runs},
+    runtime::{health::PING_TIMEOUT, node::NodeInner, report::GATHER_FOR},
 };
 
 /// The pause between checks of a ready node. Each check writes to the store.
@@ -45,15 +45,43 @@ pub(crate) async fn watch(node: &Arc<NodeInner>) -> JoinSet<()> {
         .spawn(follow_problems(node.clone(), is_networked && node.needs_stores && node.endpoints.is_empty()));
     // Nodes of one process share their broker and stores, so only their own checks tell them apart.
     let can_differ = is_networked || !node.health_checks.is_empty();
-    if node.endpoints.is_empty() || !can_differ {
+    let has_groups =
+        is_networked && node.activity.handlers.iter().any(|handler| handler.info.options.group.is_some());
+    if node.endpoints.is_empty() && !has_groups || !can_differ {
         return tasks;
     }
-    let is_unready = node.starts_unready().await;
-    if is_unready {
-        yield_handlers(node, &handled_by_ready_nodes(node).await);
+    let fails_checks = node.fails_own_checks(PING_TIMEOUT).await;
+    let is_unready = fails_checks || !node.endpoints.is_empty() && node.lacks_projection();
+    let ready = if is_unready { handlers_of_ready_nodes(node).await } else { Vec::new() };
+    if fails_checks && has_groups {
+        yield_groups(node, &ready);
+        tasks.spawn(stand_by(node.clone()));
     }
-    tasks.spawn(keep_checking(node.clone(), is_unready));
+    if !node.endpoints.is_empty() {
+        yield_handlers(node, &ready.into_iter().map(|handler| handler.message).collect());
+        tasks.spawn(keep_checking(node.clone(), is_unready));
+    }
     tasks
+}
+
+/// Leaves each group to its ready members until this node has passed its checks once. A later problem moves no range, because
+/// the other nodes probably have it too.
+async fn stand_by(node: Arc<NodeInner>) {
+    loop {
+        let ready = handlers_of_ready_nodes(&node).await;
+        if !node.fails_own_checks(CHECK_EVERY).await {
+            return yield_groups(&node, &[]);
+        }
+        yield_groups(&node, &ready);
+        sleep(RECHECK_EVERY).await;
+    }
+}
+
+fn yield_groups(node: &NodeInner, ready: &[HandlerReport]) {
+    for handler in node.activity.handlers.iter().filter(|handler| handler.info.options.group.is_some()) {
+        let group = Runs::of(&handler.info);
+        handler.yields.store(ready.iter().any(|other| other.runs_on == group), Ordering::Relaxed);
+    }
 }
 
 /// Once a check has failed or timed out, checks until it passes. So the grace period does not depend on how often the node is
@@ -139,15 +167,19 @@ async fn keep_checking(node: Arc<NodeInner>, mut was_unready: bool) {
 
 /// Returns the wire names for which another node is ready and has a handler.
 async fn handled_by_ready_nodes(node: &NodeInner) -> HashSet<String> {
-    let mut names = HashSet::new();
+    handlers_of_ready_nodes(node).await.into_iter().map(|handler| handler.message).collect()
+}
+
+async fn handlers_of_ready_nodes(node: &NodeInner) -> Vec<HandlerReport> {
+    let mut handlers = Vec::new();
     for answer in node.transport.ask_nodes(NodeQuestion::Report, Instant::now() + GATHER_FOR).await {
         let NodeAnswer::Report(other) = answer else { continue };
         if other.node != node.identity.node && !other.stopping && other.problems.iter().all(|one| !one.needed)
         {
-            names.extend(other.handlers.into_iter().map(|handler| handler.message));
+            handlers.extend(other.handlers);
         }
     }
-    names
+    handlers
 }
 
 fn takes_all(node: &NodeInner) -> bool {

@@ -39,7 +39,7 @@ impl StagedMessages {
     }
 
     /// Discards what a failed attempt staged. If it lost the store, the failure becomes an unavailable store. The attempt's
-    /// transaction decides that, or else `store`.
+    /// transaction or `store` can tell.
     pub(crate) fn discard(
         self,
         failed: DeliveryError,
@@ -47,23 +47,28 @@ impl StagedMessages {
     ) -> DeliveryError {
         match failed {
             DeliveryError::Faulted(fault) if !fault.is_poison() => {
-                let is_outage = |cause| match self.is_outage {
-                    Some(is_outage) => is_outage(cause),
-                    None => store.is_some_and(|store| store.is_outage(cause)),
+                let is_outage = |cause| {
+                    self.is_outage.is_some_and(|is_outage| is_outage(cause))
+                        || store.is_some_and(|store| store.is_outage(cause))
                 };
                 if causes(&fault).any(is_outage) {
                     let outage = Fault::new(StoreError::unavailable(joined(&fault.chain())));
                     return DeliveryError::Faulted(fault.step().into_iter().fold(outage, Fault::of_step));
                 }
-                DeliveryError::Faulted(self.mark_if_stale(fault))
+                DeliveryError::Faulted(self.mark_if_conflict(fault))
             }
             failed => failed,
         }
     }
 
-    /// Turns the fault of an outdated prepared statement into a [`StaleStatement`].
-    pub(crate) fn mark_if_stale(&self, fault: Fault) -> Fault {
+    /// Turns the fault of an outdated prepared statement into a [`StaleStatement`], and that of a serialization failure or
+    /// deadlock into a [`LostRace`].
+    pub(crate) fn mark_if_conflict(&self, fault: Fault) -> Fault {
         let Some(transaction) = self.transaction.as_ref().and_then(Weak::upgrade) else { return fault };
+        if causes(&fault).any(|cause| transaction.is_conflict(cause)) {
+            let lost = Fault::new(LostRace(joined(&fault.chain())));
+            return fault.step().into_iter().fold(lost, Fault::of_step);
+        }
         let Some(cause) = causes(&fault).find(|&cause| transaction.discard_if_stale(cause)) else {
             return fault;
         };
@@ -90,6 +95,11 @@ fn causes(fault: &Fault) -> impl Iterator<Item = &(dyn Error + 'static)> {
     let first: &(dyn Error + 'static) = fault.source();
     successors(Some(first), |&error| error.source()).take(CAUSES_MAX)
 }
+
+/// The database has rolled a handler's transaction back in favour of a concurrent one.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct LostRace(String);
 
 /// A migration has changed the result of a statement that a handler's connection had prepared.
 ///

@@ -67,6 +67,10 @@ pub trait OpenTransaction: Send + Sync {
     fn discard_if_stale(&self, _error: &(dyn std::error::Error + 'static)) -> bool {
         false
     }
+    /// Returns `true` if the error says that a concurrent transaction won, so that a new one may succeed.
+    fn is_conflict(&self, _error: &(dyn std::error::Error + 'static)) -> bool {
+        false
+    }
     /// Completes further claims in the transaction, so that they commit with it. After an error, it must not be committed.
     fn complete_claims<'a>(
         &'a self,
@@ -200,7 +204,7 @@ where
     if let (Err(_), Some(is_outage)) = (&value, staged.is_outage) {
         cx.recognize_outages(is_outage);
     }
-    let value = value.map_err(|fault| staged.mark_if_stale(fault))?;
+    let value = value.map_err(|fault| staged.mark_if_conflict(fault))?;
     commit(step, StoredStep::new(name, &value)?, staged).await?;
     Ok(value)
 }

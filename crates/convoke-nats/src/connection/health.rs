@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
 };
 
 use convoke_core::backend::{
@@ -21,6 +22,10 @@ use crate::{base::error::Error, connection::ServerConnection};
 /// The remedy if the server rejects subscriptions because of their number.
 pub(crate) const SUBSCRIPTIONS_FIX: &str =
     "raise the server's `max_subscriptions`, or `subs` of the account or user";
+
+/// How long a publication without an answer counts, even if the streams were seen since. A leader that has lost its followers
+/// still describes its stream. This is shorter than a node's grace period, so that one failure does not make it unready.
+const UNANSWERED_FOR: Duration = Duration::from_secs(2);
 
 /// The state in which the server was last seen.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -46,8 +51,10 @@ pub(crate) struct TransportVitals {
     idle_consumers: Mutex<BTreeMap<String, String>>,
     /// Everything ran at one time. A consumer that is attached again from then on holds up no request.
     was_up: AtomicBool,
-    /// True if the last publication found no answer, and no stream was seen since.
+    /// True if the last publication found no answer.
     unanswered: AtomicBool,
+    /// When that was, and whether the streams were seen since.
+    last_unanswered: Mutex<Option<(Instant, bool)>>,
     /// True until a node has checked the storage format, and after it has found one that it may not use.
     holds_writes: AtomicBool,
     /// True until a group that starts at the end of the stream has fixed that position. It would skip what is published before.
@@ -101,14 +108,21 @@ impl TransportVitals {
     pub(crate) fn was_ready(&self) -> bool {
         matches!(&*self.standing.borrow(), ServerStanding::Ready | ServerStanding::Silent(_))
     }
-    /// Notes that a publication was stored, or that the streams were seen.
+    /// Notes that a publication was stored.
     pub(crate) fn answered(&self) {
         if self.unanswered.load(Ordering::Relaxed) {
             self.unanswered.store(false, Ordering::Relaxed); // seldom: all who publish share it
         }
     }
+    /// Notes that the streams were seen. An unready node may publish nothing, so it must be able to recover this way.
+    pub(crate) fn streams_seen(&self) {
+        if let Some((_, seen)) = &mut *self.last_unanswered.lock() {
+            *seen = true;
+        }
+    }
     /// Notes that a publication found no answer.
     pub(crate) fn unanswered(&self) {
+        *self.last_unanswered.lock() = Some((Instant::now(), false));
         self.unanswered.store(true, Ordering::Relaxed);
         self.recheck();
     }
@@ -161,7 +175,8 @@ impl TransportVitals {
             Some(why) if !self.was_up.load(Ordering::Relaxed) => return TransportHealth::Down(why),
             _ => self.was_up.store(true, Ordering::Relaxed),
         }
-        if self.unanswered.load(Ordering::Relaxed) {
+        let counts = |(at, seen): (Instant, bool)| !seen || at.elapsed() < UNANSWERED_FOR;
+        if self.unanswered.load(Ordering::Relaxed) && self.last_unanswered.lock().is_some_and(counts) {
             let why = "NATS is not acknowledging published messages: it may be electing a leader, or too few servers \
                 are up";
             return TransportHealth::Degraded(why.to_owned());

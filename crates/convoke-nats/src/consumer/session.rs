@@ -18,7 +18,7 @@ use super::{
 use crate::{
     base::{
         inline::{InlinePoll, ready_messages},
-        subjects::StreamSource,
+        subjects::{ConsumerPartitions, StreamSource},
     },
     connection::{drain::leave, fire::post, incidents::IncidentKind},
 };
@@ -208,6 +208,12 @@ impl<'a> ConsumerSession<'a> {
 
     /// The number of further jobs that the handler can use. Others stay at the server, which counts each delivery.
     fn job_room(&self) -> Option<usize> {
+        // Like jobs, a group's events without a key go to whichever member asks for them.
+        if matches!(self.consumer.partitions, ConsumerPartitions::Unkeyed)
+            && self.consumer.consume.stands_by()
+        {
+            return Some(0);
+        }
         self.cursor.window.as_ref()?;
         self.consumer.consume.job_room(self.consumer.spec.names.first()?)
     }

@@ -20,6 +20,8 @@ pub(crate) struct MembersView {
     pub(super) has_format_2: bool,
     /// True if we are leaving the group.
     pub(super) leaving: bool,
+    /// True if we take only the ranges whose reader has met an event that it cannot handle.
+    pub(super) stands_by: bool,
     /// True if ranges have waited so long for a member with the name they need that there is none.
     pub(super) needs_unmet: bool,
 }
@@ -92,7 +94,7 @@ impl PartitionAssignment {
     /// cannot handle. Levelling the shares would move it to a member that cannot go on.
     fn take_what_we_can_read(&mut self, view: &MembersView, ours: &[String]) {
         for range in self.ranges.iter_mut().filter(|range| range.owner.is_none()) {
-            if range.needs.as_ref().is_none_or(|name| ours.contains(name)) {
+            if range.needs.as_ref().map_or(!view.stands_by, |name| ours.contains(name)) {
                 range.give(Some(view.me.clone()));
             }
         }

@@ -80,6 +80,8 @@ pub(crate) struct PartitionRebalancer {
     read_at: Instant,
     stale: bool,
     leaving: bool,
+    /// True while the node has never been healthy, and another member is.
+    stands_by: bool,
     abstains_until: Option<Instant>,
     again_at: Instant,
     backoff: Backoff,
@@ -138,6 +140,7 @@ impl PartitionRebalancer {
             unkeyed: standby::ReaderSwitch::new(),
             replays: standby::ReaderSwitch::new(),
             handlers: shared.consume.handlers().into_iter().collect(),
+            stands_by: shared.consume.stands_by(),
             shared,
             members,
             records,
@@ -205,6 +208,7 @@ impl PartitionRebalancer {
                     leave_by = Some(Instant::now() + LEAVE_MAX);
                 }
             }
+            self.stands_by = self.shared.consume.stands_by();
             if self.abstains_until.is_some_and(|until| until <= Instant::now()) {
                 self.abstains_until = None;
             }
@@ -244,7 +248,11 @@ impl PartitionRebalancer {
         let reads =
             self.known.as_ref().is_some_and(|(_, known)| known.readers().any(|who| *who == self.members.me));
         // A range is read in order, so it belongs with a member that can handle all of its events.
-        let takes = self.covers() && !self.leaving && self.abstains_until.is_none() && self.newer.is_none();
+        let takes = self.covers()
+            && !self.stands_by
+            && !self.leaving
+            && self.abstains_until.is_none()
+            && self.newer.is_none();
         let names = digest(self.names.iter().chain(&self.handlers));
         self.members.join(&self.group, MemberPart { names, takes, reads, positions: true });
     }
@@ -346,6 +354,7 @@ impl PartitionRebalancer {
         MembersView {
             handlers: self.handlers.clone(),
             leaving: self.leaving,
+            stands_by: self.stands_by,
             needs_unmet: self.rollout.needs_unmet(),
             ..view
         }

@@ -84,7 +84,7 @@ impl NodePresence {
             // records are written over the one that was read: another one than ours is newer
             Some(_) => Err(Error::refused(format!(
                 "another node took over the id {:?} in the namespace {:?} while this one was unresponsive, so this one \
-                 is stopping. To run both, give one of them another id",
+                 is stopping. To run both, give one of them another id with `CONVOKE_NODE` or `App::node`",
                 self.names.node, self.names.namespace
             ))),
             None => self.take().await,
@@ -182,7 +182,8 @@ impl NodePresence {
 
 fn taken(names: &NodeSubjects) -> Error {
     Error::refused(format!(
-        "a node with the id {:?} is alive in the namespace {:?}: give this one another id, or stop the other one",
+        "a node with the id {:?} is alive in the namespace {:?}: give this one another id with `CONVOKE_NODE` or \
+         `App::node`, or stop the other one",
         names.node, names.namespace
     ))
 }

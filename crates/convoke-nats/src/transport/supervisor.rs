@@ -219,7 +219,7 @@ impl TransportSupervisor {
         if std::mem::take(&mut seen.told) {
             tracing::info!(servers = self.server.link.servers(), "NATS is back");
         }
-        self.server.health.answered();
+        self.server.health.streams_seen();
         self.server.health.set(ServerStanding::Ready);
     }
 

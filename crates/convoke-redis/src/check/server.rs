@@ -123,7 +123,8 @@ impl CheckedServer<'_> {
                     self.found(self.profile.refuses_from(Profile::Ha), "appendonly is no")
                         .named("redis.appendonly")
                         .expected("yes")
-                        .remedy("a restart of Redis loses idempotency records; set appendonly yes"),
+                        .remedy("a crash of Redis loses the service's own data, its outbox and its idempotency records \
+                             since the last snapshot; set appendonly yes"),
                 );
             }
             _ => {}
@@ -331,7 +332,7 @@ mod tests {
         check(
             complaints("aof_enabled:1", "aof_enabled:0", always, false),
             [Warning, Error, Error],
-            "appendonly",
+            "own data, its outbox",
         );
         check(complaints("", "", Some("everysec"), false), [Fine, Fine, Error], "appendfsync is everysec");
         check(complaints("", "", Some("no"), false), [Fine, Warning, Error], "appendfsync is no");

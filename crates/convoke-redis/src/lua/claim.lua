@@ -33,12 +33,10 @@ if state then
   end
   message, attempt, last_fence = first, tonumber(attempts), tonumber(fence)
 end
-local fence = redis.call('INCR', KEYS[2])
-if fence <= last_fence then
-  -- The counter was lost, and a node wrote the record with a fence from before that.
-  fence = last_fence + 1
-  redis.call('SET', KEYS[2], string.format('%d', fence))
-end
+-- The clock keeps fences growing if the counter is lost or restored, and the counter does if the clock is set back.
+local time = redis.call('TIME')
+local fence = math.max(redis.call('INCR', KEYS[2]), last_fence + 1, time[1] * 1000000 + time[2])
+redis.call('SET', KEYS[2], string.format('%d', fence))
 holder = string.format('%s %d', ARGV[1], fence)
 request = string.format('%d %s %s', attempt + 1, ARGV[3], message)
 write_claim(KEYS[1], 'running', holder, request, ARGV[5], '0', ARGV[4], 'PX', string.format('%d', ARGV[4] + ARGV[5]))

@@ -283,3 +283,18 @@ async fn a_number_is_changed_within_its_bounds_and_what_cannot_be_written_change
     );
     assert_eq!(kept, (None, 5), "nothing of it was made");
 }
+
+#[tokio::test]
+async fn a_commit_sets_and_removes_ten_thousand_fields_of_a_hash() {
+    let Some(server) = RedisServer::start_or_skip("ten thousand fields").await else { return };
+    let stores = connect(Config::new(server.url()).command_timeout(LONG).attempt_timeout(LONG)).await;
+    let names = Vec::from_iter((0..10_000).map(|number| number.to_string()));
+    let fields = Vec::from_iter(names.iter().map(|name| (name.as_str(), name.as_bytes())));
+    let removed = Vec::from_iter(names[..9_999].iter().map(String::as_str));
+    let commit = Commit::new().delete("prices").hash_set("prices", &fields).hash_remove("prices", &removed);
+    let made = make(&stores, &outbox(), commit).await;
+    assert!(matches!(made, Ok(Committed::Stored(_))), "{made:?}");
+    let left: Vec<(String, String)> =
+        stores.connection().query(redis::cmd("HGETALL").arg("prices")).await.expect("redis answers");
+    assert_eq!(left, [("9999".to_owned(), "9999".to_owned())]);
+}

@@ -85,3 +85,16 @@ async fn a_redis_that_has_just_become_full_tells_a_stored_outcome() {
     server.ask("CONFIG SET maxmemory 1").await.expect("the server answers");
     assert_eq!(stores.claim(&key, claim(LONG)).await.expect("the store answers"), Claimed::Done(done()));
 }
+
+#[tokio::test]
+async fn the_fence_of_an_exclusive_key_grows_after_redis_was_emptied() {
+    let Some(server) = RedisServer::start_or_skip("the fence of an exclusive key").await else { return };
+    let stores = one_slot(server.url()).await;
+    let key = ClaimKey { scope: "convoke:exclusive:it".into(), key: "k".into() };
+    let mut fences = Vec::new();
+    for _ in 0..5 {
+        fences.push(own(&stores, &key, LONG).await.fence);
+        server.ask("FLUSHALL").await.expect("the server answers");
+    }
+    assert!(fences.is_sorted_by(|earlier, later| earlier < later), "{fences:?}");
+}

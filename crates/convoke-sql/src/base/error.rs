@@ -96,6 +96,8 @@ pub(crate) enum ErrorCause {
 const DISCONNECTED: [&str; 7] = ["25P03", "25P04", "57P01", "57P02", "57P03", "57P05", "25006"];
 /// Other SQLSTATEs that may pass: the server lacks room or connections, or has cancelled a statement.
 const PASSING: [&str; 6] = ["57014", "53000", "53100", "53200", "53300", LOCK_TIMEOUT];
+/// The SQLSTATEs of a serialization failure and of a deadlock.
+pub(crate) const CONFLICTS: [&str; 2] = ["40001", "40P01"];
 /// The SQLSTATE of a statement that waited too long for a lock.
 pub(crate) const LOCK_TIMEOUT: &str = "55P03";
 /// The problem of a call that timed out.
@@ -126,7 +128,7 @@ pub(crate) fn cause(error: &sqlx::Error) -> ErrorCause {
     };
     let code = database.code().unwrap_or_default();
     match &*code {
-        "40001" | "40P01" => ErrorCause::SerializationFailure,
+        code if CONFLICTS.contains(&code) => ErrorCause::SerializationFailure,
         code if ends_connection(error) || PASSING.contains(&code) => ErrorCause::Unavailable,
         _ if has_sqlite_code(error, &LOCKED_IN_SQLITE) || is_full(error) || is_read_only(error) => {
             ErrorCause::Unavailable
@@ -149,16 +151,20 @@ pub(crate) fn ends_connection(error: &sqlx::Error) -> bool {
     }
 }
 
-/// Returns `true` if a statement of a `Tx` failed because the database is down, full or read-only. Timeouts and locks are left
+/// Returns `true` if a statement of a `Tx` failed because the database is down or read-only, or SQLite is full. Timeouts and locks are left
 /// out, because the handler would probably cause them again.
 pub(crate) fn is_outage(error: &AnyError) -> bool {
     let is_down =
         matches!(error.downcast_ref(), Some(sqlx::Error::Io(_))) || SERVER_DOWN.contains(&&*code_of(error));
-    is_down || is_full(error) || is_read_only(error)
+    is_down || is_sqlite_full(error) || is_read_only(error)
 }
 
 pub(crate) fn is_full(error: &AnyError) -> bool {
-    code_of(error) == "53100" || has_sqlite_code(error, &FULL_IN_SQLITE)
+    code_of(error) == "53100" || is_sqlite_full(error)
+}
+
+pub(crate) fn is_sqlite_full(error: &AnyError) -> bool {
+    has_sqlite_code(error, &FULL_IN_SQLITE)
 }
 
 /// Returns `true` if a write was rejected because the database, the connection or the transaction is read-only.

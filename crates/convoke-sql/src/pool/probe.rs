@@ -98,20 +98,22 @@ impl<D: SqlDatabase> Lanes<D> {
         problem.map_or(Ok(()), |problem| Err(StoreError::unavailable(problem)))
     }
 
-    /// Judges a handler's write that was rejected as read-only, and starts a check for the next one. Returns `false` if the
-    /// previous check found the database writable, as it does if the handler's own transaction is read-only.
-    pub(crate) fn may_be_read_only(self: &Arc<Self>) -> bool {
+    /// Judges a handler's statement that was rejected as read-only or for lack of room, and starts a check for the next one.
+    /// Returns `false` if the previous check found the database writable, as it does if the handler itself is the cause.
+    pub(crate) fn may_reject_writes(self: &Arc<Self>, is_read_only: bool) -> bool {
         let writable_at = *self.probe.writable_at.lock();
         if !self.probe.is_rechecking.swap(true, Ordering::Relaxed) {
-            tokio::spawn(Arc::clone(self).recheck());
+            tokio::spawn(Arc::clone(self).recheck(is_read_only));
         }
         writable_at.is_none_or(|at| at.elapsed() > WRITABLE_FOR)
     }
 
-    async fn recheck(self: Arc<Self>) {
+    async fn recheck(self: Arc<Self>, is_read_only: bool) {
         let is_writable = self.checked().await.is_ok() && self.write_probe().await.is_ok();
         // A connection can stay read-only after the database has recovered. The rejected one may not be idle yet.
-        let _ = timeout(D::ANSWER_TIMEOUT, close_connections(&self.pool)).await; // the next check gets the busy ones
+        if is_read_only {
+            let _ = timeout(D::ANSWER_TIMEOUT, close_connections(&self.pool)).await; // the next check gets the busy ones
+        }
         *self.probe.writable_at.lock() = is_writable.then(Instant::now);
         sleep(REFRESH_AFTER).await;
         self.probe.is_rechecking.store(false, Ordering::Relaxed);

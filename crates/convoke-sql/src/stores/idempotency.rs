@@ -11,7 +11,7 @@ use convoke_core::{
 
 use super::Stores;
 use crate::{
-    base::error::{is_full, is_read_only},
+    base::error::{is_full, is_read_only, is_sqlite_full},
     database::SqlDatabase,
     records::claims,
 };
@@ -86,7 +86,10 @@ impl<D: SqlDatabase> IdempotencyStore for Stores<D> {
 
     /// The handler holds no `Tx`, so a lost connection or a pool's timeout may be that of an unrelated database.
     fn is_outage(&self, error: &(dyn std::error::Error + 'static)) -> bool {
-        is_full(error) || is_read_only(error) && self.inner.lanes.may_be_read_only()
+        // Postgres also reports a full disk if one oversized query exhausts its shared memory or temporary files.
+        let is_read_only = is_read_only(error);
+        is_sqlite_full(error)
+            || (is_read_only || is_full(error)) && self.inner.lanes.may_reject_writes(is_read_only)
     }
 
     fn flush(&self) -> BoxFuture<'_, ()> {

@@ -1,10 +1,9 @@
 //! The private SQL database of a test app.
-use std::{any::Any, fmt, time::Duration};
+use std::{any::Any, fmt};
 
 use convoke_sql::{Database, Migration, sqlx::query};
-use tokio::time::Instant;
 
-use super::{Setup, TestApp};
+use super::{Setup, TestApp, time::assert_real_time};
 
 /// The number of messages that the outbox has ever taken, and the number of those that are still waiting.
 const OUTBOX_COUNTS: &str = "SELECT CAST(coalesce(sum(last_place), 0) AS BIGINT), CAST(coalesce(sum(waiting), 0) AS BIGINT) FROM convoke_slots";
@@ -82,11 +81,7 @@ impl DatabasePlan {
         expect(unused_variables, reason = "SQLite needs no server")
     )]
     pub(super) async fn create(self, service: &str, skippable: Option<&str>) -> Option<TestDatabase> {
-        assert!(
-            !is_time_paused(),
-            "a test app with a database needs real time: remove `start_paused = true`, or every query times out; \
-             `advance` skips time without it"
-        );
+        assert_real_time();
         let (url, home): (String, Box<dyn Any + Send + Sync>) = match self.engine {
             #[cfg(feature = "sqlite")]
             Engine::Sqlite => {
@@ -121,12 +116,6 @@ impl TestDatabase {
             Err(error) => panic!("failed to read the outbox: {error}"),
         }
     }
-}
-
-fn is_time_paused() -> bool {
-    let before = Instant::now();
-    std::thread::sleep(Duration::from_millis(1));
-    before.elapsed().is_zero()
 }
 
 impl fmt::Debug for TestDatabase {

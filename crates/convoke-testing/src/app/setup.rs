@@ -12,6 +12,8 @@ pub struct Setup {
     faults: Option<Faults>,
     #[cfg(feature = "_sql")]
     pub(super) database: Option<super::database::DatabasePlan>,
+    #[cfg(all(feature = "redis", unix))]
+    pub(super) has_redis: bool,
 }
 
 /// Makes the app, once for each life of its node.
@@ -24,6 +26,8 @@ impl Setup {
             faults: None,
             #[cfg(feature = "_sql")]
             database: None,
+            #[cfg(all(feature = "redis", unix))]
+            has_redis: false,
         }
     }
 
@@ -42,7 +46,7 @@ impl Setup {
         self.start_unless_skipped(None).await.expect("only a test with a name is skipped")
     }
 
-    /// Like [`start`](Self::start), but prints a notice and returns `None` if the app needs Postgres and it is not installed.
+    /// Like [`start`](Self::start), but prints a notice and returns `None` if the app needs a server that is not installed.
     ///
     /// # Panics
     /// The same as [`start`](Self::start). A missing server also panics if [servers are required](crate::servers).
@@ -50,7 +54,10 @@ impl Setup {
         self.start_unless_skipped(Some(test)).await
     }
 
-    #[cfg_attr(not(feature = "_sql"), expect(unused_variables, reason = "only a database needs a server"))]
+    #[cfg_attr(
+        not(any(feature = "_sql", all(feature = "redis", unix))),
+        expect(unused_variables, reason = "only a database needs a server")
+    )]
     async fn start_unless_skipped(self, skippable: Option<&str>) -> Option<TestApp> {
         let first = (self.make)();
         let stores = TestStores::in_process();
@@ -58,6 +65,12 @@ impl Setup {
         let stores = match self.database {
             Some(plan) => TestStores::in_database(plan.create(first.name(), skippable).await?),
             None => stores,
+        };
+        #[cfg(all(feature = "redis", unix))]
+        let stores = if self.has_redis {
+            stores.with_redis(super::redis::TestRedis::start(skippable).await?)
+        } else {
+            stores
         };
         Some(match self.faults {
             None => TestApp::start_with(first, stores).await,

@@ -106,3 +106,14 @@ impl TestApp {
         );
     }
 }
+
+#[cfg(any(feature = "_sql", all(feature = "redis", unix)))]
+pub(super) fn assert_real_time() {
+    let before = Instant::now();
+    std::thread::sleep(Duration::from_millis(1));
+    assert!(
+        !before.elapsed().is_zero(),
+        "a test app with a database needs real time: remove `start_paused = true`, or every query times out; \
+         `advance` skips time without it"
+    );
+}

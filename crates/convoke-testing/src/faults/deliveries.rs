@@ -134,6 +134,10 @@ impl Consume for FaultyDeliveries {
         self.inner.job_room(name)
     }
 
+    fn stands_by(&self) -> bool {
+        self.inner.stands_by()
+    }
+
     fn needs_resume(&self) -> bool {
         self.inner.needs_resume()
     }

@@ -152,6 +152,9 @@ impl<H: Hooks> OutboxStore for Hooked<dyn OutboxStore, H> {
     fn projections(&self) -> Option<Arc<dyn ProjectionStore>> {
         self.inner.projections()
     }
+    fn conditions_digest(&self, writes: &[Writes]) -> Option<u64> {
+        self.inner.conditions_digest(writes)
+    }
     fn queues(&self) -> Option<Arc<dyn convoke_core::backend::queue::QueueStore>> {
         self.inner.queues()
     }

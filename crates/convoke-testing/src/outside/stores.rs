@@ -245,6 +245,9 @@ impl OutboxStore for OutsideStores {
     fn projections(&self) -> Option<Arc<dyn ProjectionStore>> {
         Some(Arc::new(OutsideProjections { inner: self.outbox().projections()?, life: self.life.clone() }))
     }
+    fn conditions_digest(&self, writes: &[Writes]) -> Option<u64> {
+        self.outbox().conditions_digest(writes)
+    }
     fn queues(&self) -> Option<Arc<dyn convoke_core::backend::queue::QueueStore>> {
         self.outbox().queues()
     }

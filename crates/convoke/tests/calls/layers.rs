@@ -43,7 +43,7 @@ fn backends_know_core_and_not_each_other() {
 
 #[test]
 fn the_test_app_knows_core_and_the_stores_that_give_handlers_a_transaction() {
-    check("crates/convoke-testing/Cargo.toml", &["convoke-core", "convoke-sql"]);
+    check("crates/convoke-testing/Cargo.toml", &["convoke-core", "convoke-redis", "convoke-sql"]);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Events and enqueued commands: their order, retries and dead letters.
 
+mod conflicts;
 mod dead;
 mod group_ranges;
 mod group_starts;
@@ -9,6 +10,7 @@ mod letters;
 mod many_services;
 mod order;
 mod outages;
+mod outbox;
 mod partitions;
 mod slow_jobs;
 mod troubles;

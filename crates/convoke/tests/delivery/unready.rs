@@ -146,3 +146,71 @@ async fn a_draining_node_takes_only_the_jobs_that_no_ready_node_can_over_nats() 
     let Some(server) = NatsServer::start_or_skip("a draining node").await else { return };
     check_draining_node(async || on_nats(&server).await).await;
 }
+
+#[cfg(feature = "nats")]
+mod groups {
+    use convoke::{Event, Handled};
+
+    use super::*;
+
+    #[derive(Debug, Clone, Serialize, Deserialize, Event)]
+    #[event(name = "unready.ordered.v1", key = order)]
+    struct Ordered {
+        order: usize,
+    }
+
+    #[derive(Debug, Clone, Serialize, Deserialize, Event)]
+    #[event(name = "unready.rang.v1")]
+    struct Rang;
+
+    #[handler(group = "labels")]
+    async fn label(_: Ordered, cx: &Context, State(printed): State<Printed>) -> Handled {
+        printed.lock().expect("no handler panics").push(cx.node().to_owned());
+        Ok(())
+    }
+
+    #[handler(group = "labels")]
+    async fn ticket(_: Rang, cx: &Context, State(printed): State<Printed>) -> Handled {
+        printed.lock().expect("no handler panics").push(cx.node().to_owned());
+        Ok(())
+    }
+
+    #[handler(group = "labels")]
+    async fn added(_: Ordered) -> Handled {
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_node_takes_a_groups_events_only_once_it_has_passed_its_checks_or_is_alone() {
+        for (adds_handler, recovers) in [(false, false), (true, true)] {
+            let Some(server) = NatsServer::start_or_skip("an unready member").await else { return };
+            let app = async |node| on_nats(&server).await.node(node).function(label).function(ticket);
+            let (printed, has_paper) = (Printed::default(), Arc::<AtomicBool>::default());
+            let old = start(app("old").await, &printed, &Arc::new(true.into())).await;
+            old.ready(PATIENCE).await.expect("it has paper");
+            let release = if adds_handler { app("new").await.function(added) } else { app("new").await };
+            let new = start(release, &printed, &has_paper).await;
+            let runners = async || {
+                for order in 0..ROUNDS {
+                    new.mediator().publish(Ordered { order }).await.expect("it is stored");
+                    new.mediator().publish(Rang).await.expect("it is stored");
+                }
+                let runs = || printed.lock().expect("no handler panics");
+                eventually_within(PATIENCE, "the events are handled", async || runs().len() == 2 * ROUNDS)
+                    .await;
+                std::mem::take(&mut *runs())
+            };
+            for _ in 0..ROUNDS {
+                assert_eq!(runners().await, ["old"; 2 * ROUNDS]);
+            }
+            if recovers {
+                has_paper.store(true, Ordering::SeqCst);
+                new.ready(PATIENCE).await.expect("it has paper now");
+            } else {
+                old.stop().await;
+            }
+            eventually_within(PATIENCE, "it takes over", async || runners().await == ["new"; 2 * ROUNDS])
+                .await;
+        }
+    }
+}

@@ -59,6 +59,9 @@ struct Planted<T: ?Sized> {
 #[deny(clippy::missing_trait_methods)]
 impl OutboxStore for Planted<dyn OutboxStore> {
     /// No fault is planted in the queues, so the bus stays in memory.
+    fn conditions_digest(&self, _: &[Writes]) -> Option<u64> {
+        None
+    }
     fn queues(&self) -> Option<Arc<dyn QueueStore>> {
         None
     }

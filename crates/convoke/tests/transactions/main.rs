@@ -20,7 +20,6 @@ mod migrations;
 mod newer_progress;
 mod on_postgres;
 mod on_sqlite;
-mod outbox;
 mod pairing;
 mod projection;
 mod restores;

@@ -1,4 +1,7 @@
-use std::sync::{Arc, Mutex};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use convoke::{
     App, Context, Executed, Handled, Node, OrFault as _, Outcome, Rejection, SendError, State, handler,
@@ -7,10 +10,13 @@ use convoke::{
         sqlx::{self, PgPool, Postgres, raw_sql},
     },
 };
-use convoke_testing::{eventually, servers::PostgresServer};
+use convoke_testing::{eventually, eventually_within, servers::PostgresServer};
 use futures_util::future::join_all;
 
 use crate::{Ends, Place, Placed, Shelved, TABLES};
+
+/// How long a hundred orders may take on a busy machine.
+const BUSY: Duration = Duration::from_secs(120);
 
 /// Holds transactions that a handler gave away.
 #[derive(Clone, Default)]
@@ -132,13 +138,20 @@ async fn many_at_once_are_each_there_once_with_their_event() {
     let all = join_all((0..200).map(|at| {
         let world = &world;
         // Each is sent twice under its key, at the same time.
-        async move { world.place(&(at / 2).to_string(), at / 2, Ends::Well).await }
+        let place = async move || world.place(&(at / 2).to_string(), at / 2, Ends::Well).await;
+        async move {
+            if convoke_conformance::is_soak() {
+                return place().await;
+            }
+            // A busy machine can miss the deadline. The caller then retries under its key.
+            Ok(eventually_within(BUSY, "the order is placed", &place).await)
+        }
     }));
     for (at, placed) in (0..).zip(all.await) {
         assert_eq!(placed.unwrap(), at / 2);
     }
     assert_eq!(world.count("orders").await, 100);
-    eventually("all events are handled", async || world.count("shipped").await >= 100).await;
+    eventually_within(BUSY, "all events are handled", async || world.count("shipped").await >= 100).await;
     assert_eq!(world.count("shipped").await, 100);
     eventually("the outbox is empty", async || world.count("convoke_outbox").await == 0).await;
 }

@@ -153,10 +153,14 @@ impl Shop {
         self.runs.0.load(Ordering::SeqCst)
     }
 
-    async fn has_no_dead_letter(&self) {
+    async fn dead_letters(&self) -> Vec<impl std::fmt::Debug> {
         let (mediator, by) = (self.node.mediator(), Instant::now() + PATIENCE);
-        let page = mediator.dead_letters().unwrap().list(&DeadLetterFilter::all(), 0, 10, by).await.unwrap();
-        assert!(page.letters.is_empty(), "{:?}", page.letters);
+        mediator.dead_letters().unwrap().list(&DeadLetterFilter::all(), 0, 10, by).await.unwrap().letters
+    }
+
+    async fn has_no_dead_letter(&self) {
+        let letters = self.dead_letters().await;
+        assert!(letters.is_empty(), "{letters:?}");
     }
 }
 

@@ -77,6 +77,11 @@ pub trait Consume: Send + Sync + 'static {
         let _ = name;
         None
     }
+    /// Returns `true` while a group's events should go to its other members, because this node has never been healthy.
+    #[doc(hidden)]
+    fn stands_by(&self) -> bool {
+        false
+    }
     /// Returns `true` if the checkpoint has moved back. Events are requeued until the transport attaches again.
     fn needs_resume(&self) -> bool {
         false

@@ -44,6 +44,8 @@ pub(crate) struct OwnedClaim<'a> {
     /// The message ID of the key's first claim.
     pub(crate) message_id: Uuid,
     pub(crate) fingerprint: u128,
+    /// True if an earlier claim of this delivery ended in a conflict.
+    pub(crate) follows_conflict: bool,
 }
 
 /// Notes whether the handler started, when its run ends or is cancelled.
@@ -66,7 +68,19 @@ impl<'a> OwnedClaim<'a> {
         let ClaimedMessage { server, key, waiter, lost, .. } = *message;
         let Grant { holder, since, message_id, attempt } = grant;
         let lease = server.node.leases.hold(key.clone(), grant, server.endpoint.timeout);
-        Self { server, waiter, lease, lost, key, holder, since, attempt, message_id, fingerprint }
+        Self {
+            server,
+            waiter,
+            lease,
+            lost,
+            key,
+            holder,
+            since,
+            attempt,
+            message_id,
+            fingerprint,
+            follows_conflict: false,
+        }
     }
 
     /// Watches a run that is about to begin in this context.
@@ -153,7 +167,8 @@ impl<'a> OwnedClaim<'a> {
                     debug!(%error, "failed to store an outcome; retrying");
                     sleep(COMMIT_PAUSE).await;
                 }
-                (Waiter::Caller(_), error) | (_, error @ (CommitError::Conflict | CommitError::Fenced)) => {
+                (Waiter::Caller(_), error)
+                | (_, error @ (CommitError::Conflict(_) | CommitError::Fenced)) => {
                     return Err(error);
                 }
                 (_, error @ CommitError::Refused(_)) if unit.has_staged() => return Err(error),

@@ -21,7 +21,7 @@ use crate::{
     },
     base::sync::Mutex,
     runtime::{
-        outbox::{CommitError, RecordedUnit, UnitOfWork, rows_of},
+        outbox::{CommitError, Conflict, RecordedUnit, UnitOfWork, rows_of},
         shared::{AWAY_PAUSE, NodeShared},
         staging::StagedMessages,
     },
@@ -251,7 +251,7 @@ impl NodeCheckpoint {
     ) -> Result<RecordedUnit, CommitError> {
         let _turn = self.turns.lock_for_handler().await;
         if self.needs_resume() || self.contains(commit.mark, commit.handler) {
-            return Err(CommitError::Conflict); // an earlier write found another record in the store
+            return Err(CommitError::Conflict(Conflict::Race)); // an earlier write found another record in the store
         }
         loop {
             match self.write(Some(commit), node).await {
@@ -330,7 +330,7 @@ impl NodeCheckpoint {
                     self.pace(bytes.len());
                     return Ok(recorded);
                 }
-                Err(rejected @ (CommitError::StaleVersion | CommitError::Conflict)) => {
+                Err(rejected @ (CommitError::StaleVersion | CommitError::Conflict(_))) => {
                     match node.stores.inbox.load(scope).await {
                         // Our own write, whose answer was lost. A sweep finds its rows.
                         Ok(Some((found, version))) if found == bytes => {
@@ -344,7 +344,12 @@ impl NodeCheckpoint {
                                 self.adopt(found.as_ref(), node);
                             }
                             // A handler's transaction is gone, and the other process may have handled its event.
-                            return Err(if commit.is_some() { CommitError::Conflict } else { rejected });
+                            return Err(match rejected {
+                                CommitError::StaleVersion if commit.is_some() => {
+                                    CommitError::Conflict(Conflict::Race)
+                                }
+                                rejected => rejected,
+                            });
                         }
                         Err(error) => error.into(),
                     }

@@ -149,7 +149,7 @@ impl<'a> ClaimedRun<'a> {
             ClaimEnd::Unrecorded { fault, attempts } => {
                 dead_letters.conclude(RunsEnded::GaveUp { fault, attempts }, work).await
             }
-            ClaimEnd::Interrupted | ClaimEnd::StoreFailed(_) => WorkDone::Stopping,
+            ClaimEnd::Interrupted | ClaimEnd::Contended | ClaimEnd::StoreFailed(_) => WorkDone::Stopping,
         }
     }
 
@@ -157,6 +157,9 @@ impl<'a> ClaimedRun<'a> {
     async fn run_claimed(&self, claim: OwnedClaim<'_>) -> Result<WorkDone, CommitError> {
         let (ConsumerHandlers { node, retries, dead_letters, .. }, work) = (self.consumer, self.work);
         let (arrived, handler) = (&work.arrived, work.title());
+        if claim.follows_conflict {
+            Box::pin(note_survived(work, &claim)).await;
+        }
         // The broker counts other messages' deliveries. In a group, its count restarts whenever a partition changes its reader.
         let claims_max = CLAIMS_MAX.saturating_mul(arrived.replays().saturating_add(1));
         let interrupted = self.interrupted.lock().take();

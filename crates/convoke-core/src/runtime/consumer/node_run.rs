@@ -3,7 +3,12 @@ use super::{ConsumerHandlers, HandlerWork, NodeCheckpoint, RecordedIn, WorkDone,
 use crate::{
     backend::transport::StreamMark,
     message::outcome::Fault,
-    runtime::{claim::Conflicts, outbox::CommitError, shared::AWAY_PAUSE, staging::StagedMessages},
+    runtime::{
+        claim::{Conflicts, Waiter},
+        outbox::CommitError,
+        shared::AWAY_PAUSE,
+        staging::StagedMessages,
+    },
     workflow::EndedSteps,
 };
 
@@ -85,9 +90,15 @@ impl<'a> NodeRun<'a> {
                     node.pause(AWAY_PAUSE).await;
                     continue;
                 }
-                Err(CommitError::Conflict) if conflicts.allow_rerun() => {}
-                Err(error @ (CommitError::Conflict | CommitError::Refused(_))) => {
-                    ended = RunsEnded::GaveUp { fault: Fault::new(error), attempts: conflicts.runs() };
+                Err(CommitError::Conflict(conflict)) => {
+                    drop((ended, staging)); // other writers may be waiting for the transaction
+                    if let Err(end) = conflicts.back_off(conflict, &work.server, Waiter::Stream).await {
+                        ended = RunsEnded::GaveUp { fault: end.into(), attempts: conflicts.count() };
+                        break;
+                    }
+                }
+                Err(error @ CommitError::Refused(_)) => {
+                    ended = RunsEnded::GaveUp { fault: Fault::new(error), attempts: 1 };
                     break;
                 }
                 Err(_) => return WorkDone::Stopping,

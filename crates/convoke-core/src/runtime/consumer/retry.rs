@@ -22,7 +22,7 @@ use crate::{
     message::{error::joined, outcome::Fault},
     runtime::{
         circuit::{HandlerCircuit, Stage, TrackedMessage, Verdict},
-        claim::OwnedClaim,
+        claim::{Conflicts, OwnedClaim, Waiter},
         context::{Context, OutcomeRecord},
         dispatch::AttemptEnd,
         limits::ExclusiveKey,
@@ -85,6 +85,8 @@ pub(super) struct Reruns<'a> {
     began_in_replay: bool,
     /// True if the next run waits for the end of that replay.
     awaits_replay: bool,
+    /// The conflicts of statements and steps. Those of the last commit are counted where it is made.
+    conflicts: Conflicts,
 }
 
 impl<'a> Reruns<'a> {
@@ -97,6 +99,7 @@ impl<'a> Reruns<'a> {
             has_survived: false,
             began_in_replay: false,
             awaits_replay: false,
+            conflicts: Conflicts::default(),
         }
     }
 
@@ -231,11 +234,18 @@ impl RetryLoop {
     ) -> Next {
         if cx.got_on() {
             (reruns.attempts, reruns.outages, reruns.stalled_since) = (0, 0, None);
+            reruns.conflicts = Conflicts::default();
         }
         let next = match end {
             AttemptEnd::Completed(_) | AttemptEnd::NotAdmitted => {
                 reruns.tracked.end_attempt(false);
                 return ControlFlow::Continue(AWAY_PAUSE);
+            }
+            AttemptEnd::Failed(fault) if let Some(conflict) = fault.conflict() => {
+                match reruns.conflicts.next_pause(conflict, &work.server, Waiter::Stream) {
+                    Ok(pause) => ControlFlow::Continue(pause),
+                    Err(end) => self.after_failure(end.into(), cx, work, reruns),
+                }
             }
             AttemptEnd::Postponed(delay) => self.after_postponement(delay, work, reruns),
             AttemptEnd::StoreUnavailable(fault) => self.after_store_outage(&fault, work, reruns),

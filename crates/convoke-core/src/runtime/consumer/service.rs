@@ -144,6 +144,12 @@ impl Consume for ConsumerService {
         self.0.checkpoint().is_some_and(NodeCheckpoint::needs_resume)
     }
 
+    fn stands_by(&self) -> bool {
+        let mut handlers = self.0.handlers.values().flatten();
+        matches!(self.0.tracking, Tracking::Group(_))
+            && handlers.any(|server| server.endpoint.yields.load(Ordering::Relaxed))
+    }
+
     fn with_progress(&self, part: &str) -> Option<(Arc<GroupProgress>, Arc<dyn Consume>)> {
         let ConsumerHandlers { node, tracking: Tracking::Group(group), handlers, .. } = &*self.0 else {
             return None;

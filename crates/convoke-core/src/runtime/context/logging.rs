@@ -43,7 +43,7 @@ impl Context {
     #[cold]
     pub(crate) fn logged(&self, failed: DeliveryError) -> DeliveryError {
         match &failed {
-            _ if self.is_stored() || failed.is_conflict() => {}
+            _ if self.is_stored() || failed.conflict().is_some() => {}
             DeliveryError::Faulted(fault) if fault.is_waiting() || fault.source().is::<HandlerPanic>() => {}
             DeliveryError::Faulted(fault) => {
                 self.log(|| error!(error = &*redacted(&joined(&fault.chain())), "a handler failed"));

@@ -23,7 +23,7 @@ use crate::{
         payload::{MessageBody, Payload},
     },
     runtime::{
-        claim::{ClaimEnd, ClaimedMessage, LostLeases, OwnedClaim, Waiter},
+        claim::{ClaimEnd, ClaimedMessage, LostLeases, NoRerun, OwnedClaim, Waiter},
         context::{Context, OutcomeRecord},
         dispatch::HandlerEndpoint,
         metrics::Repeat,
@@ -88,6 +88,7 @@ impl SentCommand<'_> {
             ClaimEnd::LostRole => Err(Denied::forbidden(LOST_ROLE).into()),
             ClaimEnd::Unchecked(error) => Err(DeliveryError::Unavailable(error.to_string())),
             ClaimEnd::Interrupted => Err(DeliveryError::InProgress),
+            ClaimEnd::Contended => Err(NoRerun::OutOfTime.into()),
             ClaimEnd::StoreFailed(error) => Box::pin(self.serve_without_store(&error)).await,
             ClaimEnd::Unrecorded { fault, .. } => {
                 let line = || error!(error = %fault, "failed to store a command's outcome");
@@ -122,7 +123,7 @@ impl SentCommand<'_> {
                     Box::pin(cx.review_steps(&failed)).await;
                     claim.release().await;
                     let failed = failed.after_attempts(cx.attempt() - attempts_before);
-                    if failed.is_conflict() { Err(CommitError::Conflict) } else { Ok(Err(failed)) }
+                    failed.conflict().map_or(Ok(Err(failed)), |conflict| Err(CommitError::Conflict(conflict)))
                 }
             }
         };

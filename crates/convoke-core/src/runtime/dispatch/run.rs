@@ -190,7 +190,9 @@ impl HandlerEndpoint {
         let delivered = self.run_admitted(node, delivery).await;
         // Its writes may hold a transaction open, which others wait for.
         delivered.map_err(|failed| {
-            cx.logged(cx.take_staged().discard(failed, cx.is_stored().then(|| &*node.stores.idempotency)))
+            let staged = cx.take_staged();
+            let store = (cx.is_stored() || staged.is_outage.is_some()).then(|| &*node.stores.idempotency);
+            cx.logged(staged.discard(failed, store))
         })
     }
 

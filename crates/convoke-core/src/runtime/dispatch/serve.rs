@@ -17,7 +17,7 @@ use crate::{
         payload::{MessageBody, Payload},
     },
     runtime::{
-        claim::Conflicts,
+        claim::{Conflicts, Waiter},
         context::Context,
         dispatch::{HandlerEndpoint, leader_only::LeaderRequest},
         metrics::NotAdmitted,
@@ -104,8 +104,12 @@ impl EndpointServer {
         let mut conflicts = Conflicts::default();
         loop {
             match self.run(body.clone(), cx.clone()).await {
-                Err(failed) if failed.is_conflict() && conflicts.allow_rerun() => {}
-                Err(failed) if conflicts.runs() > 1 => return Err(failed.after_a_run()),
+                Err(failed) if let Some(conflict) = failed.conflict() => {
+                    let waited =
+                        Box::pin(conflicts.back_off(conflict, self, Waiter::Caller(cx.deadline()))).await;
+                    waited.map_err(|end| cx.logged(end.into()))?;
+                }
+                Err(failed) if conflicts.count() > 0 => return Err(failed.after_a_run()),
                 Err(failed) => return Err(failed.after_attempts(cx.attempt())),
                 delivered => {
                     if !self.endpoint.writes && !cx.has_staged() {

@@ -12,7 +12,7 @@ use crate::{
     message::{error::DeliveryError, outcome::Fault},
     runtime::{
         shared::NodeShared,
-        staging::{StagedMessages, StaleStatement},
+        staging::{LostRace, StagedMessages, StaleStatement},
     },
 };
 
@@ -26,9 +26,9 @@ pub(crate) struct UnitOfWork<'a> {
 /// The reason why a unit of work is not recorded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CommitError {
-    /// A condition of the writes does not hold. The handler may run again.
-    #[error("a concurrent write conflicted with this one")]
-    Conflict,
+    /// The handler may run again.
+    #[error("{0}")]
+    Conflict(Conflict),
     #[error("another attempt took over the claim")]
     Fenced,
     /// The checkpoint has another version than the unit says.
@@ -42,6 +42,20 @@ pub(crate) enum CommitError {
     /// The store did not answer: the unit may be recorded. To commit it again is safe.
     #[error(transparent)]
     Unavailable(StoreError),
+}
+
+/// The reason why a run's writes did not commit, although those of another run may.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Conflict {
+    #[error("a concurrent write conflicted with this one")]
+    Race,
+    /// One of the conditions with this digest does not hold.
+    #[error(
+        "a condition of the writes does not hold; read its key in the handler, and reject or skip the message"
+    )]
+    Condition(u64),
+    #[error("a table has changed since a statement was prepared")]
+    StaleStatement,
 }
 
 /// A unit of work that is recorded. Its rows still have to be handed to [`NodeShared::relay_rows`].
@@ -88,7 +102,10 @@ impl<'a> UnitOfWork<'a> {
                 Ok(RecordedUnit { version, unrelayed: Some(UnrelayedRows { slots, since }) })
             }
             SplitCommit::Fenced => Err(CommitError::Fenced),
-            SplitCommit::Conflict => Err(CommitError::Conflict),
+            SplitCommit::Conflict => {
+                let digest = relay.store.conditions_digest(self.writes);
+                Err(CommitError::Conflict(digest.map_or(Conflict::Race, Conflict::Condition)))
+            }
             SplitCommit::Full => Err(CommitError::Full),
         }
     }
@@ -115,7 +132,7 @@ impl<'a> UnitOfWork<'a> {
 impl CommitError {
     /// Returns `true` if the same unit will not be recorded later either.
     pub(crate) fn is_final(&self) -> bool {
-        matches!(self, Self::Conflict | Self::Fenced | Self::Refused(_))
+        matches!(self, Self::Conflict(_) | Self::Fenced | Self::Refused(_))
     }
 }
 
@@ -136,11 +153,21 @@ impl From<CommitError> for DeliveryError {
 }
 
 impl DeliveryError {
-    /// Returns `true` if the handler may run again because another writer was faster, or has changed its tables.
-    pub(crate) fn is_conflict(&self) -> bool {
-        let Self::Faulted(fault) = self else { return false };
-        matches!(fault.source().downcast_ref(), Some(CommitError::Conflict))
-            || fault.source().source().is_some_and(|cause| cause.is::<StaleStatement>())
+    /// Returns the conflict if the handler may run again because another writer was faster, or has changed its tables.
+    pub(crate) fn conflict(&self) -> Option<Conflict> {
+        let Self::Faulted(fault) = self else { return None };
+        let is_stale = fault.source().source().is_some_and(|cause| cause.is::<StaleStatement>());
+        fault.conflict().or(is_stale.then_some(Conflict::StaleStatement))
+    }
+}
+
+impl Fault {
+    /// Returns the conflict that ended a statement or the commit of a step.
+    pub(crate) fn conflict(&self) -> Option<Conflict> {
+        match self.source().downcast_ref() {
+            Some(CommitError::Conflict(conflict)) => Some(*conflict),
+            _ => self.source().is::<LostRace>().then_some(Conflict::Race),
+        }
     }
 }
 

@@ -87,7 +87,7 @@ impl PartitionRebalancer {
             }
             self.rollout.unkeyed = Some(known.selection.clone());
         }
-        if self.rollout.attached.is_some() && self.ranges_have_switched().await? {
+        if self.rollout.attached.is_some() && !self.stands_by && self.ranges_have_switched().await? {
             self.tell_ready();
         }
         Ok(())

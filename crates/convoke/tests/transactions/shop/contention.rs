@@ -153,3 +153,17 @@ async fn a_large_commit_stores_its_messages_in_one_statement_while_its_lease_is_
     let inserts = sqlx::query_scalar::<_, i64>("SELECT last_value FROM inserts");
     assert_eq!(inserts.fetch_one(&database.admin).await.unwrap(), 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_serialization_failure_or_a_deadlock_in_a_handlers_statement_uses_no_attempt() {
+    let Some(database) = Database::start("a serialization failure").await else { return };
+    database.run("CREATE SEQUENCE attempts").await;
+    let shop = Shop::open(&database.server.url()).await;
+    let first = "DO $$ BEGIN CASE nextval('attempts') % 3
+        WHEN 1 THEN RAISE serialization_failure; WHEN 2 THEN RAISE deadlock_detected; ELSE NULL; END CASE; END $$";
+    let numbered = |number| Order { number, first: first.to_owned(), millis: 0 };
+    shop.send(numbered(1)).await.unwrap();
+    shop.node.mediator().enqueue(numbered(2)).await.unwrap();
+    database.has(2, "orders").await;
+    assert_eq!(shop.runs(), 6);
+}

@@ -111,6 +111,15 @@ async fn a_full_disk_or_a_read_only_server_uses_no_attempt() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_statement_that_alone_lacks_room_uses_up_its_attempts() {
+    let Some(database) = Database::start("an oversized statement").await else { return };
+    let shop = Shop::open(&database.server.url()).await;
+    let first = "DO $$ BEGIN RAISE disk_full; END $$".to_owned();
+    shop.node.mediator().enqueue(Order { number: 1, first, millis: 0 }).await.unwrap();
+    eventually_within(PATIENCE, "it is dead-lettered", async || shop.dead_letters().await.len() == 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn handlers_drop_their_connections_to_a_server_that_is_no_longer_the_primary() {
     let Some(primary) = Database::start("connections to a standby").await else { return };
     let standby = standby_of(&primary).await;

@@ -27,7 +27,7 @@ use crate::{
         },
         context::{Context, OutcomeRecord},
         dispatch::AttemptEnd,
-        outbox::CommitError,
+        outbox::{CommitError, Conflict},
         shared::AWAY_PAUSE,
         staging::StagedMessages,
     },
@@ -99,7 +99,7 @@ impl ClaimedRun<'_> {
             // The next claim finds the outcome, or else runs the event alone.
             BatchRole::Followed(None) => {
                 claim.release().await;
-                return Err(CommitError::Conflict);
+                return Err(CommitError::Conflict(Conflict::Race));
             }
         };
         work.count_delivered();
@@ -137,7 +137,7 @@ impl ClaimedRun<'_> {
             CommitError::Fenced => error,
             _ => {
                 self.report_split(followers.len(), &error.to_string());
-                CommitError::Conflict
+                CommitError::Conflict(Conflict::Race)
             }
         })?;
         sharing.iter().for_each(|one| one.arrived.note_progress(work.title(), true));

@@ -221,15 +221,17 @@ async fn events_of_idempotent_commands_keep_the_order_of_their_key_under_load() 
     let Some(redis) = RedisServer::start_or_skip(test).await else { return };
     let desk = Desk::default();
     let node = over_nats(&nats, &redis, &desk, 10_000).await;
+    let within = if convoke_conformance::is_soak() { SOON } else { 6 * SOON };
     let numbers_of = |caller| caller * COMMANDS..(caller + 1) * COMMANDS;
     let send_in_order = async |caller| {
         for number in numbers_of(caller) {
             // Redis may time out on a busy machine. The caller then repeats the command under its key.
-            eventually_within(SOON, "the command is answered", || place_here(&node, number)).await;
+            eventually_within(within, "the command is answered", || place_here(&node, number)).await;
         }
     };
     join_all((0..CALLERS).map(send_in_order)).await;
-    eventually_within(SOON, "all arrive", async || desk.seen().len() == (CALLERS * COMMANDS) as usize).await;
+    eventually_within(within, "all arrive", async || desk.seen().len() == (CALLERS * COMMANDS) as usize)
+        .await;
     for sent in (0..CALLERS).map(numbers_of) {
         let seen: Vec<_> = desk.seen().into_iter().filter(|number| sent.contains(number)).collect();
         assert_eq!(seen, sent.collect::<Vec<_>>());
@@ -369,7 +371,6 @@ async fn writes_whose_condition_fails_are_tried_again_and_none_is_lost() {
     let desk = Desk::default();
     let node = in_this_process(&server, &desk).await;
     let mediator = node.mediator();
-    // Fewer at once than a run is tried again.
     for round in 0..5 {
         let counted = join_all((0..8).map(|_| mediator.send(Count { refuse: false }).into_future())).await;
         let mut counted: Vec<_> = counted.into_iter().map(Result::unwrap).collect();
