@@ -13,6 +13,7 @@ mod last_node;
 mod log;
 mod member;
 mod partitions;
+mod queues;
 mod reader;
 mod stores;
 mod versions;
@@ -57,7 +58,7 @@ use crate::{
     runtime::dispatch::EndpointServer,
 };
 use bus::{BusHub, EnteredRequest, MESSAGE_BYTES_MAX};
-use durable::{DurableBus, DurableSettings, TableLetters};
+use durable::{DurableBus, DurableSettings};
 use member::BusMembership;
 
 #[doc(hidden)]
@@ -123,6 +124,18 @@ impl InProcess {
 
     fn table(&self) -> Option<&Arc<DurableBus>> {
         self.durable.get()?.as_ref().ok()
+    }
+
+    /// The side that `open` has chosen.
+    fn queues(&self) -> &dyn queues::WorkQueues {
+        match self.table() {
+            Some(table) => table,
+            None => &self.bus,
+        }
+    }
+
+    fn service(&self) -> String {
+        self.membership().map(|membership| membership.identity.service.clone()).unwrap_or_default()
     }
 
     /// Returns a transport for another node on the same bus.
@@ -298,11 +311,7 @@ impl Transport for InProcess {
         limit: usize,
         by: Instant,
     ) -> BoxFuture<'_, Result<DelayedPage, TransportError>> {
-        if let Some(table) = self.table() {
-            return Box::pin(table.delayed(after, limit, by));
-        }
-        let page = self.bus.scheduled.lock().page(after, limit);
-        Box::pin(std::future::ready(Ok(page)))
+        self.queues().delayed(after, limit, by)
     }
 
     fn find_delayed(
@@ -310,11 +319,7 @@ impl Transport for InProcess {
         id: Uuid,
         by: Instant,
     ) -> BoxFuture<'_, Result<Option<DelayedCommand>, TransportError>> {
-        if let Some(table) = self.table() {
-            return Box::pin(table.find_delayed(id, by));
-        }
-        let found = self.bus.scheduled.lock().find(&id).cloned();
-        Box::pin(std::future::ready(Ok(found)))
+        self.queues().find_delayed(id, by)
     }
 
     fn enqueue_copy(
@@ -324,17 +329,11 @@ impl Transport for InProcess {
         due: SystemTime,
         by: Instant,
     ) -> BoxFuture<'_, Result<Receipt, TransportError>> {
-        if let Some(table) = self.table() {
-            return Box::pin(table.enqueue(message, Some(due), Some(job), by));
-        }
-        Box::pin(async move { self.bus.schedule(message, due, Some(job)) })
+        self.queues().enqueue_copy(job, message, due, by)
     }
 
     fn cancel_copies(&self, id: Uuid, by: Instant) -> BoxFuture<'_, Result<Cancellation, TransportError>> {
-        if let Some(table) = self.table() {
-            return Box::pin(table.cancel(id, true, by));
-        }
-        Box::pin(async move { Ok(self.bus.cancel_copies(id)) })
+        self.queues().cancel_copies(id, by)
     }
 
     fn publish(
@@ -387,41 +386,19 @@ impl Transport for InProcess {
         due: Option<SystemTime>,
         by: Instant,
     ) -> BoxFuture<'_, Result<Receipt, TransportError>> {
-        if let Some(table) = self.table() {
-            return Box::pin(table.enqueue(message, due, None, by));
-        }
-        Box::pin(async move {
-            match due {
-                Some(due) => self.bus.schedule(message, due, None),
-                None => self.bus.enqueue(message),
-            }
-        })
+        self.queues().enqueue(message, due, by)
     }
 
     fn cancel(&self, id: Uuid, by: Instant) -> BoxFuture<'_, Result<bool, TransportError>> {
-        if let Some(table) = self.table() {
-            return Box::pin(async move {
-                Ok(matches!(table.cancel(id, false, by).await?, Cancellation::Removed(_)))
-            });
-        }
-        Box::pin(async move { Ok(self.bus.cancel(id)) })
+        self.queues().cancel(id, by)
     }
 
     fn dead_letter(&self, letter: DeadLetter, by: Instant) -> BoxFuture<'_, Result<u64, TransportError>> {
-        if let Some(table) = self.table() {
-            return Box::pin(table.dead_letter(letter, by));
-        }
-        Box::pin(async move {
-            let membership = self.membership();
-            let service = membership.as_ref().map_or("", |membership| membership.identity.service.as_str());
-            let number = self.bus.letters.dead_letter(service, letter)?;
-            self.bus.stored.notify_waiters(); // an evicted dead letter may have released its key
-            Ok(number)
-        })
+        self.queues().dead_letter(self.service(), letter, by)
     }
 
     fn dead_letters(&self) -> Option<Arc<dyn DeadLetters>> {
-        Some(self.table().map_or_else(|| self.bus().letters(), |table| Arc::new(TableLetters(table.clone()))))
+        Some(self.queues().dead_letters())
     }
 
     fn pauses(&self) -> Option<BrokerPauses> {
@@ -437,12 +414,7 @@ impl Transport for InProcess {
     }
 
     fn parking(&self) -> Option<Arc<dyn ParkingStore>> {
-        if let Some(table) = self.table() {
-            return Some(Arc::new(TableLetters(table.clone())));
-        }
-        let service =
-            self.membership().map_or_else(String::new, |membership| membership.identity.service.clone());
-        Some(Arc::new(dead_letters::BusParking { bus: self.bus.clone(), service }))
+        Some(self.queues().parking(self.service()))
     }
 
     fn serve(&self, spec: ServeSpec, serve: Arc<dyn Serve>) -> BoxFuture<'_, Result<(), TransportError>> {

@@ -110,6 +110,9 @@ impl ConsumerHandlers {
             Subscription::View => (Tracking::View, Policy::VIEWS),
             Subscription::Jobs => (Tracking::Jobs, Policy::JOBS),
         };
+        let table_retention = node.table_retention();
+        let counts_job_crashes = policy.is_job && table_retention.is_some();
+        let policy = Policy { counts_job_crashes, table_retention, ..policy };
         if policy.is_job {
             handlers.values().flatten().for_each(limited_jobs::count_waiting);
         } else {

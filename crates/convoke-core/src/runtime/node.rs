@@ -104,6 +104,11 @@ impl NodeInner {
         is_draining.then(|| EndpointServer::new(self.clone(), endpoint.clone()))
     }
 
+    /// How long a message of the database's queue is remembered as handled, if the node uses that queue.
+    pub(crate) fn table_retention(&self) -> Option<std::time::Duration> {
+        self.transport.in_process()?.group_retention()
+    }
+
     /// Returns `true` if the bus wants everything to travel, as a test's does.
     fn encodes_always(&self) -> bool {
         self.transport.in_process().is_some_and(crate::in_process::InProcess::encodes)

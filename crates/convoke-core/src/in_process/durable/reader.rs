@@ -54,11 +54,21 @@ pub(in crate::in_process) enum Stall {
     Row,
 }
 
+/// What the rows of a queue are.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum QueueKind {
+    /// The jobs with this wire name.
+    Jobs(&'static str),
+    Events,
+    Replays,
+}
+
 struct QueueReader {
     bus: Arc<DurableBus>,
     membership: Arc<BusMembership>,
     consume: Arc<dyn Consume>,
     queue: String,
+    kind: QueueKind,
     /// Rows with other wire names stay for a node that handles them. Empty matches all.
     names: Vec<&'static str>,
     in_flight_max: usize,
@@ -85,23 +95,33 @@ impl DurableBus {
         let replays = format!("{REPLAY}{}", spec.subscription.target(&membership.identity.node));
         let queues = match &spec.subscription {
             Subscription::View => return,
-            Subscription::Node => vec![(replays, Vec::new())],
+            Subscription::Node => vec![(QueueKind::Replays, replays, Vec::new())],
             Subscription::Group(group) => {
                 self.add_group(group, &spec.names);
-                vec![(replays, Vec::new()), (format!("{GROUP}{group}"), spec.names.clone())]
+                vec![
+                    (QueueKind::Replays, replays, Vec::new()),
+                    (QueueKind::Events, format!("{GROUP}{group}"), spec.names.clone()),
+                ]
             }
             Subscription::Jobs => {
-                let of = |name| [JOB, TIMER].map(|kind| (format!("{kind}{name}"), vec![name]));
-                spec.names.iter().copied().flat_map(of).chain([(replays, spec.names.clone())]).collect()
+                let of = |name| {
+                    [JOB, TIMER].map(|kind| (QueueKind::Jobs(name), format!("{kind}{name}"), vec![name]))
+                };
+                spec.names
+                    .iter()
+                    .copied()
+                    .flat_map(of)
+                    .chain([(QueueKind::Replays, replays, spec.names.clone())])
+                    .collect()
             }
         };
         let mut readers = self.readers.lock();
         if readers.is_empty() {
             self.spawn(self.clone().poll(membership.clone()));
         }
-        for (queue, names) in queues {
-            let window = match names.first() {
-                Some(name) if queue.starts_with(JOB) || queue.starts_with(TIMER) => consume.job_window(name),
+        for (kind, queue, names) in queues {
+            let window = match kind {
+                QueueKind::Jobs(name) => consume.job_window(name),
                 _ => consume.window(),
             };
             let reader = QueueReader {
@@ -109,6 +129,7 @@ impl DurableBus {
                 membership: membership.clone(),
                 consume: consume.clone(),
                 queue: queue.clone(),
+                kind,
                 names,
                 in_flight_max: spec.in_flight_max.max(1),
                 window,
@@ -240,11 +261,10 @@ impl QueueReader {
 
     /// Hands over the next rows, and returns when to read again.
     async fn read(&mut self) -> Result<Option<Instant>, BoxError> {
-        let has_jobs = self.queue.starts_with(JOB) || self.queue.starts_with(TIMER);
-        let wanted = self.names.first().filter(|_| has_jobs).and_then(|name| self.consume.job_room(name));
+        let wanted = if let QueueKind::Jobs(name) = self.kind { self.consume.job_room(name) } else { None };
         let limit = self.room().min(PAGE_MAX).min(wanted.unwrap_or(usize::MAX));
         if limit == 0
-            || self.queue.starts_with(GROUP) && self.bus.groups.lock().is_left_to_another(&self.queue)
+            || self.kind == QueueKind::Events && self.bus.groups.lock().is_left_to_another(&self.queue)
         {
             return Ok(None); // the poll asks again
         }
@@ -276,7 +296,7 @@ impl QueueReader {
 
     fn hand_over(&mut self, row: &QueueRow) -> Result<(), TransportError> {
         let (consume, number) = (&self.consume, row.number);
-        let settling = if self.queue.starts_with(REPLAY) {
+        let settling = if self.kind == QueueKind::Replays {
             let (letter, order) = letter_of(row)?;
             self.settled.push(order.letter);
             let (handler, holds, skip) = (letter.handler, letter.holds, order.skip);

@@ -13,7 +13,7 @@ use tracing::warn;
 use super::{
     ConsumerHandlers, HandlerWork, NodeCheckpoint, RecordedIn, WorkDone,
     retry::{Reruns, RunsEnded},
-    survival::{has_survived, is_table_job, note_survived},
+    survival::{has_survived, note_survived},
 };
 use crate::{
     backend::store::{ClaimKey, StoredOutcome},
@@ -155,7 +155,7 @@ impl<'a> ClaimedRun<'a> {
 
     /// Runs the handler and stores its outcome. A rejection is dead-lettered, because no caller waits for it.
     async fn run_claimed(&self, claim: OwnedClaim<'_>) -> Result<WorkDone, CommitError> {
-        let (ConsumerHandlers { node, retries, dead_letters, .. }, work) = (self.consumer, self.work);
+        let (ConsumerHandlers { node, policy, retries, dead_letters, .. }, work) = (self.consumer, self.work);
         let (arrived, handler) = (&work.arrived, work.title());
         if claim.follows_conflict {
             Box::pin(note_survived(work, &claim)).await;
@@ -163,8 +163,9 @@ impl<'a> ClaimedRun<'a> {
         // The broker counts other messages' deliveries. In a group, its count restarts whenever a partition changes its reader.
         let claims_max = CLAIMS_MAX.saturating_mul(arrived.replays().saturating_add(1));
         let interrupted = self.interrupted.lock().take();
-        let is_suspect =
-            claim.attempt > claims_max && interrupted.is_none() && (self.in_group || is_table_job(work));
+        let is_suspect = claim.attempt > claims_max
+            && interrupted.is_none()
+            && (self.in_group || policy.counts_job_crashes);
         let ended = if is_suspect && !claim.guard(Box::pin(has_survived(node, &claim))).await? {
             let error = format!(
                 "it was started {} times and never finished: each node that took it crashed, hung or was restarted",
@@ -176,9 +177,9 @@ impl<'a> ClaimedRun<'a> {
             let ended = claim.guard(retries.resume(work, RecordedIn::Claim(&claim), &mut reruns)).await;
             // An answer may still hold SQLite's only writer.
             if ended.as_ref().is_ok_and(|ended| !matches!(ended, RunsEnded::Answered(..)))
-                && is_table_job(work)
+                && policy.counts_job_crashes
             {
-                Box::pin(note_survived(work, &claim)).await;
+                Box::pin(note_survived(policy, work, &claim)).await;
             }
             ended.inspect_err(|_| *self.interrupted.lock() = Some(reruns.interrupt()))?
         };
@@ -247,7 +248,7 @@ impl<'a> ClaimedRun<'a> {
         let in_stream = if outlasts_stream { node.transport.event_retention() } else { None };
         // A job's idempotency key must become free after `retention`.
         let has_own_key = || !self.in_group && self.work.arrived.incoming.envelope.idempotency_key.is_some();
-        let in_table = || node.transport.in_process().filter(|_| !has_own_key())?.group_retention();
+        let in_table = || self.consumer.policy.table_retention.filter(|_| !has_own_key());
         node.config
             .retention
             .max(self.work.arrived.replayable_for())

@@ -1,5 +1,5 @@
 //! How the kinds of subscription differ in ordering and in what follows a failure.
-use std::fmt::Display;
+use std::{fmt::Display, time::Duration};
 
 use super::work::ArrivedMessage;
 use crate::runtime::{dispatch::EndpointServer, node::EventFate};
@@ -13,6 +13,10 @@ pub(super) struct Policy {
     pub(super) reports_health: bool,
     /// True for enqueued commands. Each has a job state, and the broker deletes it when it is acknowledged.
     pub(super) is_job: bool,
+    /// True if the claims of a job count its crashes, because its queue counts no deliveries.
+    pub(super) counts_job_crashes: bool,
+    /// How long a claim must last, if messages wait in the database's table.
+    pub(super) table_retention: Option<Duration>,
 }
 
 /// Decides which messages are handled one after another.
@@ -36,8 +40,14 @@ pub(super) enum GiveUp {
 
 impl Policy {
     /// For a node's own handlers, and for groups.
-    pub(super) const EVENTS: Self =
-        Self { ordering: KeyRule::Key, on_give_up: GiveUp::DeadLetter, reports_health: true, is_job: false };
+    pub(super) const EVENTS: Self = Self {
+        ordering: KeyRule::Key,
+        on_give_up: GiveUp::DeadLetter,
+        reports_health: true,
+        is_job: false,
+        counts_job_crashes: false,
+        table_retention: None,
+    };
     pub(super) const VIEWS: Self =
         Self { ordering: KeyRule::Stream, on_give_up: GiveUp::Skip, ..Self::EVENTS };
     pub(super) const JOBS: Self =

@@ -11,10 +11,7 @@ use std::{
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use super::{
-    GiveUp, HandlerWork, Policy,
-    survival::{is_table_job, note_survived},
-};
+use super::{GiveUp, HandlerWork, Policy, survival::note_survived};
 use crate::{
     backend::{coordinator::leadership::Fence, format::NewerFormat},
     base::clock::millis,
@@ -218,10 +215,10 @@ impl RetryLoop {
             if let RecordedIn::Claim(claim) = record {
                 claim.note_lease_kept();
             }
-            Box::pin(spare_claim(work, record, reruns)).await;
+            Box::pin(spare_claim(&self.policy, work, record, reruns)).await;
             Box::pin(node.backoff_pause(work.title(), pause)).await;
         }
-        Box::pin(spare_claim(work, record, reruns)).await;
+        Box::pin(spare_claim(&self.policy, work, record, reruns)).await;
         RunsEnded::Stopping
     }
 
@@ -386,11 +383,12 @@ fn report_progress(reruns: &Reruns<'_>, cx: &Context, delivered: &Delivered) {
 }
 
 /// Keeps a claim from counting as a crash.
-async fn spare_claim(work: &HandlerWork, record: RecordedIn<'_>, reruns: &mut Reruns<'_>) {
+async fn spare_claim(policy: &Policy, work: &HandlerWork, record: RecordedIn<'_>, reruns: &mut Reruns<'_>) {
     if let RecordedIn::Claim(claim) = record
-        && (work.endpoint().info.options.group.is_some() && reruns.tracked.is_patient() || is_table_job(work))
+        && (work.endpoint().info.options.group.is_some() && reruns.tracked.is_patient()
+            || policy.counts_job_crashes)
         && !std::mem::replace(&mut reruns.has_survived, true)
     {
-        note_survived(work, claim).await;
+        note_survived(policy, work, claim).await;
     }
 }

@@ -6,11 +6,9 @@ use futures_util::future::join_all;
 use tracing::debug;
 use uuid::Uuid;
 
-use super::HandlerWork;
+use super::{HandlerWork, Policy};
 use crate::{
     backend::store::{Claim, ClaimHolder, ClaimKey, ClaimStatus, Claimed},
-    in_process::InProcess,
-    message::MessageKind,
     runtime::{claim::OwnedClaim, node::NodeInner},
     workflow::WAITED_RETENTION,
 };
@@ -20,14 +18,8 @@ const BATCH: u32 = 10;
 /// A mark protects the claims of its own batch and of this many later ones.
 const PROTECTED_BATCHES: u32 = 2;
 
-/// Returns `true` for a job in the database's table, which counts no deliveries.
-pub(super) fn is_table_job(work: &HandlerWork) -> bool {
-    work.endpoint().info.kind == MessageKind::Command
-        && work.server.node.transport.in_process().is_some_and(InProcess::is_durable)
-}
-
 /// Notes that the node has outlived an attempt under this claim.
-pub(super) async fn note_survived(work: &HandlerWork, claim: &OwnedClaim<'_>) {
+pub(super) async fn note_survived(policy: &Policy, work: &HandlerWork, claim: &OwnedClaim<'_>) {
     let node = &work.server.node;
     if claim.attempt < BATCH {
         return;
@@ -35,7 +27,7 @@ pub(super) async fn note_survived(work: &HandlerWork, claim: &OwnedClaim<'_>) {
     let (key, owner) = (mark(claim, claim.attempt / BATCH), Uuid::now_v7());
     let request = Claim { owner, message_id: claim.message_id, fingerprint: 0, lease: node.config.lease };
     let waits_for =
-        if is_table_job(work) { Some(WAITED_RETENTION) } else { node.transport.event_retention() };
+        if policy.counts_job_crashes { Some(WAITED_RETENTION) } else { node.transport.event_retention() };
     let kept = node.config.patience.max(waits_for.unwrap_or_default());
     match node.stores.idempotency.claim(&key, request).await {
         Ok(Claimed::Owned { fence, .. }) => {
