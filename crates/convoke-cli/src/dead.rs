@@ -5,10 +5,8 @@ mod shown;
 use std::{fmt, sync::Arc, time::Duration};
 
 use convoke_core::{
-    Config,
-    backend::transport::{NodeIdentity, Transport, TransportError, TransportErrorKind},
+    backend::transport::{Transport, TransportError, TransportErrorKind},
     dead_letter::{DEAD_LETTER_PAGE_MAX, DeadLetters},
-    in_process::InProcess,
 };
 use tokio::time::Instant;
 
@@ -53,11 +51,7 @@ impl DeadLetterDesk {
     }
 
     pub(crate) async fn open_for(settings: &Settings, service: Option<&str>) -> Result<Self, CommandFailure> {
-        if let Some((service, stores)) = standalone::find(settings, service).await? {
-            let (bus, namespace) =
-                (InProcess::durable(&stores, &Config::default()), settings.namespace.as_str().into());
-            let identity = NodeIdentity { namespace, service, node: "cli".into() };
-            bus.open(&identity).await.map_err(|error| CommandFailure::failed(error.to_string()))?;
+        if let Some(bus) = standalone::bus(settings, service).await? {
             let letters = bus.dead_letters().filter(|_| bus.is_durable());
             let letters = letters.ok_or_else(|| CommandFailure::failed(IN_MEMORY))?;
             return Ok(Self { letters, transport: Box::new(bus) });

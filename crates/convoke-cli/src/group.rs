@@ -1,4 +1,4 @@
-//! Shows and rewinds consumer groups.
+//! Shows, rewinds and forgets consumer groups.
 use std::{fmt, time::SystemTime};
 
 use convoke_nats::{ConsumerGroups, GroupStatus};
@@ -10,6 +10,7 @@ use crate::{
     cli::GroupCommand,
     print::Printer,
     settings::{self, Settings},
+    standalone,
     table::Table,
 };
 
@@ -41,18 +42,15 @@ pub(crate) async fn run(
     settings: &Settings,
     printer: &Printer,
 ) -> Result<Exit, CommandFailure> {
-    let client = settings::connect(settings).await?.client_of(&settings.namespace)?;
-    client.check_format().await?;
-    let groups: ConsumerGroups = client.groups();
     match command {
         GroupCommand::Status { service } => {
-            let all = groups.list().await?.into_iter();
+            let all = on_nats(settings).await?.list().await?.into_iter();
             let wanted = all.filter(|group| service.as_ref().is_none_or(|service| *service == group.service));
             let list = GroupList { groups: wanted.map(ShownGroup::of).collect() };
             printer.data(&list, || list.to_string());
         }
         GroupCommand::Rewind { service, group, to } => {
-            let rewound = groups.rewind(service, group, (*to).into()).await?;
+            let rewound = on_nats(settings).await?.rewind(service, group, (*to).into()).await?;
             let shown = ShownRewind {
                 service: service.clone(),
                 group: group.clone(),
@@ -61,8 +59,31 @@ pub(crate) async fn run(
             };
             printer.data(&shown, || shown.to_string());
         }
+        GroupCommand::Forget { service, group, .. } => {
+            let events = forget(settings, service, group).await?;
+            let shown = serde_json::json!({ "service": service, "group": group, "events": events });
+            printer.data(&shown, || format!("{group} of {service} no longer gets {}", events.join(", ")));
+        }
     }
     Ok(Exit::Fine)
+}
+
+async fn on_nats(settings: &Settings) -> Result<ConsumerGroups, CommandFailure> {
+    standalone::require_nats(settings).await?;
+    let client = settings::connect(settings).await?.client_of(&settings.namespace)?;
+    client.check_format().await?;
+    Ok(client.groups())
+}
+
+async fn forget(settings: &Settings, service: &str, group: &str) -> Result<Vec<String>, CommandFailure> {
+    let failed = |cause: String| CommandFailure::failed(format!("failed to forget {group}: {cause}"));
+    let bus = standalone::bus(settings, Some(service)).await?;
+    let bus = bus.ok_or_else(|| failed("this command is for a service without NATS".to_owned()))?;
+    let events = bus.forget_group(group).await.map_err(|error| failed(error.to_string()))?;
+    if events.is_empty() {
+        return Err(failed("it is unknown, or a process reads it; health lists the unread ones".to_owned()));
+    }
+    Ok(events)
 }
 
 fn timestamp(time: Option<SystemTime>) -> Option<Timestamp> {

@@ -12,7 +12,7 @@
 //! | `convoke erase` | erases a key through a node of each service: [`convoke_core::Mediator::erase`] |
 //! | `convoke pause`, `resume` | pauses and resumes handlers through a node: [`convoke_core::report::PauseAdmin`] |
 //! | `convoke prune` | removes the consumers of nodes that are gone: [`prune::remove_gone_nodes`] |
-//! | `convoke group` | shows and rewinds consumer groups: [`convoke_nats::ConsumerGroups`] |
+//! | `convoke group` | shows, rewinds and forgets consumer groups: [`convoke_nats::ConsumerGroups`] |
 //! | `convoke projection` | lists and repairs projections: [`convoke_core::backend::projection::ProjectionAdmin`] |
 //! | `convoke store adopt` | pairs a service's store with its broker: [`convoke_core::backend::pairing::adopt`] |
 //! | `convoke migrate` | converts data in storage format 1 |
@@ -94,7 +94,7 @@ async fn perform_extra(
     settings: &Settings,
     printer: &Printer,
 ) -> Result<Exit, CommandFailure> {
-    if let ExtraCommand::Prune(_) | ExtraCommand::Group { .. } = command {
+    if let ExtraCommand::Prune(_) = command {
         standalone::require_nats(settings).await?;
     }
     match command {

@@ -1,6 +1,12 @@
 //! Finds a service that runs on a database without NATS.
 use std::io::{Write as _, stderr};
 
+use convoke_core::{
+    Config,
+    backend::transport::{NodeIdentity, Transport as _},
+    in_process::InProcess,
+};
+
 use crate::{CommandFailure, database, settings::Settings};
 
 const DEFAULT_NATS: &str = "using NATS at its default address; for a service without NATS, set DATABASE_URL";
@@ -23,6 +29,19 @@ pub(crate) async fn find(
         _ => {}
     }
     Ok(None)
+}
+
+/// Like [`find`], and opens the service's queues.
+pub(crate) async fn bus(
+    settings: &Settings,
+    wanted: Option<&str>,
+) -> Result<Option<InProcess>, CommandFailure> {
+    let Some((service, stores)) = find(settings, wanted).await? else { return Ok(None) };
+    let (bus, namespace) =
+        (InProcess::durable(&stores, &Config::default()), settings.namespace.as_str().into());
+    let identity = NodeIdentity { namespace, service, node: "cli".into() };
+    bus.open(&identity).await.map_err(|error| CommandFailure::failed(error.to_string()))?;
+    Ok(Some(bus))
 }
 
 /// Fails if a command that works only through NATS is meant for a service without it.

@@ -63,7 +63,7 @@ use member::BusMembership;
 
 #[doc(hidden)]
 pub use crate::base::test_clock::TestClock;
-pub(crate) use durable::{check_waiting_events, prepare_waiting_work};
+pub(crate) use durable::{check_waiting_events, prepare_waiting_work, unkept_events};
 pub(crate) use stores::stores_of_one_node;
 pub use stores::{InProcessStores, stores_in_process};
 pub use watch::{Bus, Faults};
@@ -332,6 +332,14 @@ impl Transport for InProcess {
         self.queues().enqueue_copy(job, message, due, by)
     }
 
+    fn delayed_copies(
+        &self,
+        id: Uuid,
+        by: Instant,
+    ) -> BoxFuture<'_, Result<Vec<DelayedCommand>, TransportError>> {
+        self.queues().delayed_copies(id, by)
+    }
+
     fn cancel_copies(&self, id: Uuid, by: Instant) -> BoxFuture<'_, Result<Cancellation, TransportError>> {
         self.queues().cancel_copies(id, by)
     }
@@ -341,7 +349,7 @@ impl Transport for InProcess {
         message: Outgoing,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Receipt, TransportError>> {
-        if self.bus.has_history() || self.table().is_some_and(|table| table.has_group_for(message.name)) {
+        if self.bus.has_history() || self.is_durable() {
             return Box::pin(self.publish_durably(message, deadline));
         }
         Box::pin(async move { self.bus.publish(message) })
@@ -459,7 +467,7 @@ impl Transport for InProcess {
                 // A row that stays is delivered again, and finds its claim completed.
                 let _ = timeout_at(
                     deadline.max(Instant::now() + LAST_DELETE_MIN),
-                    join3(table.tasks.rest(), table.write_deferred(), table.leave_peers()),
+                    join3(table.tasks.rest(), table.write_deferred(), table.unlist()),
                 )
                 .await;
             }
@@ -487,11 +495,11 @@ impl Transport for InProcess {
     }
 
     fn health(&self) -> TransportHealth {
-        TransportHealth::Up
+        self.table().map_or(TransportHealth::Up, |table| table.health())
     }
 
     fn warnings(&self) -> Vec<String> {
-        self.table().map(|table| table.stalls.shown(|_, problem| problem.clone())).unwrap_or_default()
+        self.table().map(|table| table.warnings()).unwrap_or_default()
     }
 
     fn broker_time(&self) -> Option<SystemTime> {

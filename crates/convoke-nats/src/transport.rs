@@ -419,6 +419,13 @@ impl convoke_core::backend::transport::Transport for Transport {
     ) -> BoxFuture<'_, Result<Receipt, TransportError>> {
         Box::pin(self.store_job(message, Some(due), Some(job), deadline))
     }
+    fn delayed_copies(
+        &self,
+        id: Uuid,
+        by: Instant,
+    ) -> BoxFuture<'_, Result<Vec<DelayedCommand>, TransportError>> {
+        Box::pin(self.find_job_copies(id, by))
+    }
     fn cancel_copies(
         &self,
         id: Uuid,

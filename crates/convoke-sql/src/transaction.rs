@@ -249,6 +249,12 @@ impl<D: SqlDatabase> Transactions<D> {
         })
     }
 
+    /// Returns `true` if a handler in any task holds the only writer.
+    pub(crate) fn is_held(&self) -> bool {
+        let newest = self.newest.lock().1.upgrade();
+        newest.is_some_and(|one| one.is_open())
+    }
+
     /// Begins the running handler's transaction, or borrows that of its projection's batch.
     pub(crate) async fn begin(self: &Arc<Self>, cx: &Context) -> Result<Tx<D>, StoreError> {
         if !cx.has_row_security() {

@@ -24,4 +24,14 @@ pub(crate) enum GroupCommand {
         #[arg(long, value_name = "TIME")]
         to: Timestamp,
     },
+    /// Without NATS, ends the subscriptions of a group that no process reads, and deletes their waiting events.
+    Forget {
+        /// The service that has had the group.
+        service: String,
+        /// The name of the group, or `history:` and a wire name to stop keeping that event.
+        group: String,
+        /// Confirms that the group is never to get those events.
+        #[arg(long, required = true)]
+        yes: bool,
+    },
 }

@@ -22,7 +22,7 @@ fn help_explains_the_commands_and_the_variables() {
     ]);
     convoke(&["doctor", "--help"]).ended(0).said(&["--fsync-confirmed", "--profile <fast|ha|strict>"]);
     convoke(&["describe", "--help"]).ended(0).said(&["--run", "asyncapi", "orders describe --output json"]);
-    let version = concat!("convoke ", env!("CARGO_PKG_VERSION"), " (storage format 6)");
+    let version = concat!("convoke ", env!("CARGO_PKG_VERSION"), " (storage format 7)");
     assert_eq!(convoke(&["--version"]).ended(0).stdout.trim(), version);
 }
 

@@ -232,3 +232,14 @@ async fn doctor_checks_only_the_database_of_a_service_without_nats() {
         assert!(findings.iter().all(|finding| finding["about"] != "nats"), "{report}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_is_forgotten_only_if_no_process_reads_it() {
+    let (stall, forget) = (Stall::on_sqlite(), ["group", "forget", "stall", "waits", "--yes"]);
+    let node = stall.start("stall", None).await;
+    stall.convoke(&forget).ended(1).said(&["a process reads it"]);
+    node.stop().await;
+    stall.convoke(&forget[..4]).ended(2);
+    stall.convoke(&forget).ended(0).said(&["no longer gets", "stall.paid.v1"]);
+    stall.convoke(&forget).ended(1).said(&["it is unknown"]);
+}

@@ -20,7 +20,7 @@ use unknown_fields::AnyValue;
 pub use unknown_fields::UnknownFields;
 
 /// The storage format that this release writes. It covers everything that nodes store, on every backend.
-pub const STORAGE_FORMAT: u32 = 6;
+pub const STORAGE_FORMAT: u32 = 7;
 
 /// The causes of an error that [`NewerFormat::find`] searches.
 const CAUSES_MAX: usize = 16;

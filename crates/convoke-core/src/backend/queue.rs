@@ -19,10 +19,20 @@ pub trait QueueStore: Send + Sync + 'static {
     fn append<'a>(&'a self, scope: &'a str, rows: &'a [QueueRow]) -> QueueCall<'a, Vec<(Uuid, u64)>>;
     /// Returns `true` if a handler in the current task holds the only writer, so that a write would wait for its caller.
     fn is_held_by_caller(&self) -> bool;
+    /// Returns `true` if any handler has a transaction, or a connection of the app's pool is in use. Either may hold the only writer.
+    fn may_be_held_by_app(&self) -> bool;
     /// Returns up to `limit` rows.
     fn read<'a>(&'a self, scope: &'a str, query: RowQuery<'a>, limit: usize) -> QueueCall<'a, Vec<QueueRow>>;
-    /// Deletes rows, and returns the numbers of those that existed. Unless `is_synced`, a power loss may bring them back.
-    fn remove<'a>(&'a self, scope: &'a str, numbers: &'a [u64], is_synced: bool) -> QueueCall<'a, Vec<u64>>;
+    /// Deletes rows, and returns the IDs of those that existed. Unless `is_synced`, a power loss may bring them back.
+    fn remove<'a>(
+        &'a self,
+        scope: &'a str,
+        queue: &'a str,
+        ids: &'a [Uuid],
+        is_synced: bool,
+    ) -> QueueCall<'a, Vec<Uuid>>;
+    /// Returns those of the IDs that a queue holds.
+    fn find<'a>(&'a self, scope: &'a str, queue: &'a str, ids: &'a [Uuid]) -> QueueCall<'a, Vec<Uuid>>;
     /// Returns each queue that has rows, with its earliest due time. The cost must not depend on the number of rows.
     fn heads<'a>(&'a self, scope: &'a str) -> QueueCall<'a, Vec<(String, u64)>>;
     /// Returns each wire name among the rows that are due by `until`, with their number and the time since which they wait.
@@ -40,7 +50,8 @@ pub type QueueCall<'a, T> = BoxFuture<'a, Result<T, TransportError>>;
 /// A message, a dead letter or the hold on a key.
 #[derive(Debug, Clone, Default)]
 pub struct QueueRow {
-    /// The store assigns it, and never uses it again. A row may become visible after one with a higher number.
+    /// The store assigns it. It gives the order, and `queue` and `id` identify the row, because a failover can repeat numbers.
+    /// A row may become visible after one with a higher number.
     pub number: u64,
     pub queue: String,
     /// The wire name of the message.
@@ -60,8 +71,8 @@ pub enum RowQuery<'a> {
     /// The rows of a queue that are due by `until`, with numbers above `after`. Empty `names` match all.
     Due {
         queue: &'a str,
-        names: &'a [&'static str],
-        except: &'a [u64],
+        names: &'a [&'a str],
+        except: &'a [Uuid],
         until: u64,
         after: u64,
     },

@@ -242,6 +242,16 @@ pub trait Transport: Any + Send + Sync {
         let _ = job;
         self.enqueue(message, Some(due), deadline)
     }
+    /// Returns the delayed [copies](Self::enqueue_copy) of the job with this ID, including that one. It may return none if
+    /// there is no other, which the default does.
+    fn delayed_copies(
+        &self,
+        id: Uuid,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Vec<DelayedCommand>, TransportError>> {
+        let _ = (id, deadline);
+        Box::pin(async { Ok(Vec::new()) })
+    }
     /// Like [`cancel`](Self::cancel), but also removes the job's other delayed [copies](Self::enqueue_copy). The default
     /// removes only the one with this ID.
     fn cancel_copies(

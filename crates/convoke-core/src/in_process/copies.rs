@@ -44,7 +44,7 @@ impl StoredCopies for InProcess {
         Box::pin(async move {
             match (place, self.table()) {
                 (CopyPlace::Events(_), _) => self.bus.events.erase(number),
-                (_, Some(table)) => table.erase(number, by).await?,
+                (_, Some(table)) => table.erase(number, message.envelope.id(), by).await?,
                 (CopyPlace::Queued, None) => self.bus.jobs.erase(&message.name, number),
                 (CopyPlace::Delayed, None) => drop(self.cancel(message.envelope.id(), by).await?),
                 (_, None) => self.bus.letters.erase(place, number),

@@ -6,16 +6,20 @@ mod deferred;
 mod delayed;
 mod forward;
 mod letters;
+mod originals;
 mod parking;
-mod peers;
+mod presence;
 mod reader;
+mod record;
 mod rows;
 mod startup;
+mod subscribers;
+mod unread;
 mod writer;
 
 use std::{
-    collections::{BTreeSet, HashMap},
-    sync::Arc,
+    collections::{BTreeMap, HashMap},
+    sync::{Arc, OnceLock},
     time::{Duration, SystemTime},
 };
 
@@ -28,22 +32,27 @@ use uuid::Uuid;
 use super::{member::PendingWork, unencodable};
 use crate::{
     backend::{
+        projection::ProjectionStore,
         queue::{QueueRow, QueueStore, RowQuery},
         report::{Backlog, Backlogs},
-        store::IdempotencyStore,
+        store::{IdempotencyStore, InboxStore},
         stores::Stores,
         transport::{NodeIdentity, Outgoing, Receipt, Subscription, TransportError, TransportErrorKind},
     },
     base::{clock::unix_ms, log_limit::LogLimit, recent_problems::RecentProblems, sync::Mutex},
     config::Config,
     message::{codec::Codec, payload::Payload},
+    runtime::projection::HistoryWriter,
 };
 use deferred::DeferredWrites;
 pub(super) use letters::TableLetters;
-use peers::ServiceGroups;
+use originals::Originals;
+pub(crate) use presence::unkept_events;
 use reader::Stall;
-use rows::{GROUP, JOB, TIMER, message_row, time};
+pub(super) use record::HISTORY;
+use rows::{GROUP, JOB, TIMER, time};
 pub(crate) use startup::{check_waiting_events, prepare_waiting_work};
+use subscribers::KnownService;
 use writer::RowWriter;
 
 /// What a bus needs of its node to be durable.
@@ -52,6 +61,10 @@ pub(super) struct DurableSettings {
     store: Arc<dyn QueueStore>,
     /// Keeps the leases on queues.
     claims: Arc<dyn IdempotencyStore>,
+    /// Keeps the subscriptions.
+    records: Arc<dyn InboxStore>,
+    projections: Option<Arc<dyn ProjectionStore>>,
+    has_edition: bool,
     lease: Duration,
     payload_bytes_max: usize,
 }
@@ -61,6 +74,9 @@ impl DurableSettings {
         Some(Self {
             store: stores.outbox.as_ref()?.queues()?,
             claims: stores.idempotency.clone(),
+            records: stores.inbox.clone(),
+            projections: stores.outbox.as_ref()?.projections(),
+            has_edition: config.edition.is_2027(),
             lease: config.lease,
             payload_bytes_max: config.limits.payload_bytes_max,
         })
@@ -75,7 +91,14 @@ pub(super) struct DurableBus {
     writer: RowWriter,
     deferred: Mutex<DeferredWrites>,
     deferred_turn: tokio::sync::Mutex<()>,
-    groups: Mutex<ServiceGroups>,
+    originals: Mutex<Originals>,
+    /// Names this process in the service's record.
+    id: String,
+    known: Mutex<KnownService>,
+    reading_turn: tokio::sync::Mutex<()>,
+    marking_turn: tokio::sync::Mutex<()>,
+    /// Writes the events that only other processes keep.
+    pub(super) history_for_others: OnceLock<Arc<HistoryWriter>>,
     /// Wakes the reader of each queue that this node reads.
     readers: Mutex<HashMap<String, Arc<Notify>>>,
     /// Asks for a poll before its time.
@@ -86,7 +109,7 @@ pub(super) struct DurableBus {
     pub(super) in_flight: PendingWork,
     failures: LogLimit,
     /// What keeps rows from their handlers, for health.
-    pub(super) stalls: RecentProblems<Stall, String>,
+    stalls: RecentProblems<Stall, String>,
 }
 
 impl DurableBus {
@@ -105,7 +128,12 @@ impl DurableBus {
                 scope,
                 deferred: Mutex::default(),
                 deferred_turn: tokio::sync::Mutex::default(),
-                groups: Mutex::default(),
+                originals: Mutex::default(),
+                id: Uuid::now_v7().to_string(),
+                known: Mutex::default(),
+                reading_turn: tokio::sync::Mutex::default(),
+                marking_turn: tokio::sync::Mutex::default(),
+                history_for_others: OnceLock::new(),
                 readers: Mutex::default(),
                 poll_now: Notify::new(),
                 tasks: PendingWork::default(),
@@ -118,12 +146,11 @@ impl DurableBus {
 
     /// Stores the events with these names for a group from now on.
     pub(super) fn add_group(&self, group: &str, names: &[&'static str]) {
-        let names = names.iter().map(|name| (*name).to_owned());
-        self.groups.lock().own.entry(format!("{GROUP}{group}")).or_default().extend(names);
+        self.add_subscriber(format!("{GROUP}{group}"), names.iter().copied());
     }
 
-    pub(super) fn has_group_for(&self, name: &str) -> bool {
-        self.groups.lock().queues_for(name).next().is_some()
+    pub(super) fn add_subscriber(&self, subscriber: String, names: impl Iterator<Item = &'static str>) {
+        self.known.lock().own.handles.entry(subscriber).or_default().extend(names.map(str::to_owned));
     }
 
     /// Uses up a row number. The table cannot be asked for its highest, because settled rows are gone.
@@ -131,21 +158,22 @@ impl DurableBus {
         // No service has the empty scope, so a row that a kill leaves behind is never read.
         let (store, rows) = (&self.settings.store, [QueueRow { id: Uuid::now_v7(), ..QueueRow::default() }]);
         within(by, self.write_deferred()).await?;
-        let &(_, number) =
+        let &(id, number) =
             within(by, store.append("", &rows)).await?.first().ok_or(TransportErrorKind::Unavailable)?;
-        within(by, store.remove("", &[number], false)).await.map(|_| number)
+        within(by, store.remove("", "", &[id], false)).await.map(|_| number)
     }
 
-    /// Stores one row for each group that handles the event.
-    pub(super) async fn publish(&self, event: &Outgoing, by: Instant) -> Result<(), TransportError> {
-        let queues: BTreeSet<_> = self.groups.lock().queues_for(event.name).cloned().collect();
+    /// Stores one row in the queue of each group.
+    pub(super) async fn publish(
+        &self,
+        event: &Outgoing,
+        queues: Vec<String>,
+        by: Instant,
+    ) -> Result<(), TransportError> {
         if queues.is_empty() {
             return Ok(());
         }
-        let row = message_row(self.encoded(event.clone())?)?;
-        self.append(queues.into_iter().map(|queue| QueueRow { queue, ..row.clone() }).collect(), by)
-            .await
-            .map(drop)
+        self.append_sent(self.rows_of(event, queues)?, &event.payload, by).await.map(drop)
     }
 
     pub(super) async fn enqueue(
@@ -155,10 +183,11 @@ impl DurableBus {
         copy_of: Option<u128>,
         by: Instant,
     ) -> Result<Receipt, TransportError> {
-        let row = message_row(self.encoded(job)?)?;
+        let queue = format!("{}{}", if due.is_some() { TIMER } else { JOB }, job.name);
+        let mut rows = self.rows_of(&job, vec![queue])?;
         match due {
-            Some(due) => self.delay(row, due, copy_of, by).await,
-            None => self.append(vec![QueueRow { queue: format!("{JOB}{}", row.name), ..row }], by).await,
+            Some(due) => self.delay(rows.remove(0), &job.payload, due, copy_of, by).await,
+            None => self.append_sent(rows, &job.payload, by).await,
         }
     }
 
@@ -198,8 +227,23 @@ impl DurableBus {
         Ok(found)
     }
 
-    async fn remove(&self, numbers: &[u64], by: Instant) -> Result<Vec<u64>, TransportError> {
-        within(by, self.settings.store.remove(&self.scope, numbers, true)).await
+    async fn remove(&self, rows: &[QueueRow], by: Instant) -> Result<Vec<Uuid>, TransportError> {
+        let removed =
+            within(by, remove_rows(&*self.settings.store, &self.scope, rows.iter().collect())).await?;
+        rows.iter().for_each(|row| self.originals.lock().remove(&row.queue, row.id));
+        Ok(removed)
+    }
+
+    /// Deletes the row with a number if `is_meant` accepts it. After a failover, another row can have that number.
+    async fn remove_numbered(
+        &self,
+        number: u64,
+        is_meant: impl Fn(&QueueRow) -> bool,
+        by: Instant,
+    ) -> Result<bool, TransportError> {
+        let mut found = self.read(RowQuery::Number(number), 1, by).await?;
+        found.retain(is_meant);
+        Ok(!self.remove(&found, by).await?.is_empty())
     }
 
     /// Adds the due jobs and the events of groups, whether or not a node handles them. Returns their number.
@@ -224,6 +268,24 @@ impl DurableBus {
         }
         Ok(total)
     }
+}
+
+/// Durably deletes rows of any queues, and returns the IDs of those that existed.
+async fn remove_rows(
+    store: &dyn QueueStore,
+    scope: &str,
+    rows: Vec<&QueueRow>,
+) -> Result<Vec<Uuid>, TransportError> {
+    let (mut queues, mut removed) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+    rows.into_iter().for_each(|row| queues.entry(&row.queue).or_default().push(row.id));
+    for (queue, ids) in queues {
+        removed.extend(store.remove(scope, queue, &ids, true).await?);
+    }
+    Ok(removed)
+}
+
+fn unavailable(cause: impl std::fmt::Display) -> TransportError {
+    TransportError::new(TransportErrorKind::Unavailable, cause.to_string())
 }
 
 fn scope_of(node: &NodeIdentity) -> String {

@@ -7,7 +7,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::InProcess;
+use super::{InProcess, durable::HISTORY};
 use crate::{
     backend::transport::{Outgoing, Receipt, TransportError, TransportErrorKind},
     runtime::projection::HistoryWriter,
@@ -22,6 +22,9 @@ impl InProcess {
         let (membership, mut next) = (self.open_membership()?, 0);
         self.copy_to(&history, &mut next).await?;
         self.bus.set_has_history();
+        if let Some(table) = self.table() {
+            table.add_subscriber(HISTORY.to_owned(), history.names());
+        }
         let _ = membership.history.set(history.clone()); // a node starts once
         self.copy_to(&history, &mut next).await
     }
@@ -51,14 +54,17 @@ impl InProcess {
     ) -> Result<Receipt, TransportError> {
         let (event, mut written) = (self.bus.as_stored(event)?, Vec::new());
         event.envelope.id(); // made now, so that every copy has the same
-        let is_kept = || {
-            self.membership().is_some_and(|own| own.history.get().is_some_and(|kept| kept.wants(event.name)))
-        };
-        if let Some(table) = self.table().filter(|table| table.has_group_for(event.name) || is_kept()) {
-            let encoded = table.encoded(event.clone())?;
+        if let Some(table) = self.table() {
+            let mut queues = table.subscribers(&event, deadline).await?;
             // The history is first, so that it has every event which a group's row may later bring to a broker.
-            self.append(&encoded, &mut written, deadline).await?;
-            table.publish(&encoded, deadline).await.map_err(|error| {
+            if queues.remove(HISTORY) {
+                let own = self.membership().and_then(|own| own.history.get().cloned());
+                let history = own.or_else(|| table.history_for_others.get().cloned());
+                let history = history.ok_or(TransportErrorKind::Unavailable)?;
+                self.append_to(&history, &table.encoded(event.clone())?, deadline).await?;
+                written.push(history);
+            }
+            table.publish(&event, Vec::from_iter(queues), deadline).await.map_err(|error| {
                 if written.is_empty() || error.kind() != TransportErrorKind::Unavailable {
                     return error;
                 }
@@ -85,12 +91,22 @@ impl InProcess {
         let members = self.membership().into_iter().chain(self.bus.members());
         for history in members.filter_map(|member| member.history.get().cloned()) {
             if history.wants(event.name) && written.iter().all(|known| known.scope != history.scope) {
-                let appended = timeout_at(deadline, history.append(slice::from_ref(event))).await;
-                appended.map_err(|_| TransportErrorKind::TimedOut)??;
-                self.bus.history_written.notify_waiters();
+                self.append_to(&history, event, deadline).await?;
                 written.push(history);
             }
         }
+        Ok(())
+    }
+
+    async fn append_to(
+        &self,
+        history: &HistoryWriter,
+        event: &Outgoing,
+        by: Instant,
+    ) -> Result<(), TransportError> {
+        let appended = timeout_at(by, history.append(slice::from_ref(event))).await;
+        appended.map_err(|_| TransportErrorKind::TimedOut)??;
+        self.bus.history_written.notify_waiters();
         Ok(())
     }
 }

@@ -25,6 +25,7 @@ pub(super) trait WorkQueues: Sync {
     fn cancel_copies(&self, id: Uuid, by: Instant) -> QueueCall<'_, Cancellation>;
     fn delayed(&self, after: u64, limit: usize, by: Instant) -> QueueCall<'_, DelayedPage>;
     fn find_delayed(&self, id: Uuid, by: Instant) -> QueueCall<'_, Option<DelayedCommand>>;
+    fn delayed_copies(&self, id: Uuid, by: Instant) -> QueueCall<'_, Vec<DelayedCommand>>;
     fn dead_letter(&self, service: String, letter: DeadLetter, by: Instant) -> QueueCall<'_, u64>;
     fn dead_letters(&self) -> Arc<dyn DeadLetters>;
     fn parking(&self, service: String) -> Arc<dyn ParkingStore>;
@@ -58,6 +59,12 @@ impl WorkQueues for Arc<BusHub> {
 
     fn find_delayed(&self, id: Uuid, _: Instant) -> QueueCall<'_, Option<DelayedCommand>> {
         Box::pin(ready(Ok(self.scheduled.lock().find(&id).cloned())))
+    }
+
+    fn delayed_copies(&self, id: Uuid, _: Instant) -> QueueCall<'_, Vec<DelayedCommand>> {
+        let scheduled = self.scheduled.lock();
+        let copies = scheduled.other_copies(id).chain([id]).filter_map(|id| scheduled.find(&id).cloned());
+        Box::pin(ready(Ok(copies.collect())))
     }
 
     fn dead_letter(&self, service: String, letter: DeadLetter, _: Instant) -> QueueCall<'_, u64> {
@@ -102,6 +109,10 @@ impl WorkQueues for Arc<DurableBus> {
 
     fn find_delayed(&self, id: Uuid, by: Instant) -> QueueCall<'_, Option<DelayedCommand>> {
         Box::pin(DurableBus::find_delayed(self, id, by))
+    }
+
+    fn delayed_copies(&self, id: Uuid, by: Instant) -> QueueCall<'_, Vec<DelayedCommand>> {
+        Box::pin(DurableBus::delayed_copies(self, id, by))
     }
 
     fn dead_letter(&self, _: String, letter: DeadLetter, by: Instant) -> QueueCall<'_, u64> {

@@ -149,6 +149,8 @@ impl Mediator {
 
     /// Cancels a delayed command, and every other delayed copy with its idempotency key.
     ///
+    /// Without an edition, the other copies stay if the job has since been enqueued for another time.
+    ///
     /// Returns `false` if the ID does not exist, or if the command or one of its copies is already due or has started.
     /// For a mediator with a tenant or a caller, the commands of others do not exist.
     ///

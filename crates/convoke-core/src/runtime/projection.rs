@@ -31,6 +31,7 @@ use crate::{
         store::StoreError,
     },
     base::{backoff::Backoff, sync::Mutex},
+    in_process::unkept_events,
     runtime::{
         dispatch::HandlerEndpoint,
         fresh::{Barrier, Horizon},
@@ -132,8 +133,11 @@ impl Projection {
     }
 
     /// Returns the record with which a rebuild begins.
-    async fn new_record(&self) -> Result<ProjectionRecord, StoreError> {
+    async fn new_record(&self, node: &NodeInner) -> Result<ProjectionRecord, StoreError> {
         let (store, scope, mut record) = (&self.store, &self.key.scope, ProjectionRecord::new(&self.names));
+        if let Sink::Handlers(_) = self.sink {
+            record.incomplete = unkept_events(node, &self.names).await?;
+        }
         let from_streams = Place { epoch: LOCAL_EPOCH + 1, sequence: 0 }.into();
         if self.is_local
             && (store.last_appended(scope, &[BROKER_MARK]).await? > 0

@@ -114,6 +114,27 @@ impl Transport {
         Ok(stored.and_then(|stored| delayed::command(names, &stored)))
     }
 
+    pub(super) async fn find_job_copies(
+        &self,
+        id: Uuid,
+        by: Instant,
+    ) -> Result<Vec<DelayedCommand>, TransportError> {
+        let (names, mut copies) = (self.names()?, Vec::new());
+        self.writable(by).await?;
+        let stream = StreamReader::new(&self.server.requests, names.stream(StreamSource::Due));
+        if let Some(own) = stream.last(&names.schedule(id), by).await.map_err(|error| self.unread(error))?
+            && let Some(markers) = CopyMarkers::of(&self.server, names, &own.message)
+        {
+            copies.extend(delayed::command(names, &own));
+            let (_, others) = markers.others(id, by).await.map_err(|error| self.unread(error))?;
+            for some in others.chunks(CANCELS_MAX) {
+                let found = try_join_all(some.iter().map(|(copy, _)| self.find_job(*copy, by))).await?;
+                copies.extend(found.into_iter().flatten());
+            }
+        }
+        Ok(copies)
+    }
+
     pub(super) async fn cancel_job_copies(
         &self,
         id: Uuid,

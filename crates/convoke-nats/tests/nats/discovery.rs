@@ -78,7 +78,7 @@ async fn all_nodes_those_of_a_service_and_one_node_are_found() {
     assert_eq!(ids("$SRV.PING.billing.n2", 1).await, [n2]);
     let ping = answers::<Ping>(&client, "$SRV.PING.orders.n1", 1).await.pop_first().expect("an answer");
     assert_eq!(ping.r#type, "io.nats.micro.v1.ping_response");
-    assert_eq!(ping.metadata, metadata(&[("namespace", "convoke"), ("format", "6")]));
+    assert_eq!(ping.metadata, metadata(&[("namespace", "convoke"), ("format", "7")]));
     assert_eq!(ping.version, env!("CARGO_PKG_VERSION"));
 
     assert!(nobody_answers(&client, "$SRV.PING.orders.n2").await);

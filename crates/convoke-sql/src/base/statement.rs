@@ -20,6 +20,8 @@ pub struct Dialect {
     pub(crate) commit_function: &'static str,
     /// The elements of `$3`, a list of numbers as JSON.
     pub(crate) numbers: &'static str,
+    /// Selects the column `id` from `$3`, a list of hexadecimal strings in JSON.
+    pub(crate) ids: &'static str,
     /// Takes a lock, so that two nodes do not create the tables at once.
     pub(crate) schema_lock: &'static str,
     /// Makes the current transaction see what others commit while it runs.
@@ -82,6 +84,7 @@ impl Statement {
                 ("{skip_locked}", dialect.skip_locked),
                 ("{packed_rows}", dialect.packed_rows),
                 ("{numbers}", dialect.numbers),
+                ("{ids}", dialect.ids),
                 ("{names}", dialect.names),
                 ("{lists}", dialect.lists),
                 ("{entries}", dialect.entries),

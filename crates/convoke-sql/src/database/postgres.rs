@@ -72,6 +72,7 @@ impl SqlDatabase for Postgres {
         pad_queue: include_str!("pad_queue.sql"),
         commit_function: include_str!("commit_function.sql"),
         numbers: "SELECT value::bigint FROM json_array_elements_text($3::json)",
+        ids: "SELECT decode(value, 'hex') AS id FROM json_array_elements_text($3::json)",
         schema_lock: "SELECT pg_advisory_xact_lock(7306934801);",
         plain_isolation: "SET TRANSACTION ISOLATION LEVEL read committed;",
         packed_rows:

@@ -27,6 +27,7 @@ impl SqlDatabase for Sqlite {
         pad_queue: "",
         commit_function: "",
         numbers: "SELECT value FROM json_each($3)",
+        ids: "SELECT unhex(value) AS id FROM json_each($3)",
         schema_lock: "",
         plain_isolation: "",
         packed_rows: "(SELECT value->>0 AS place, value->>1 AS start, value->>2 AS size FROM json_each($3)) AS packed",

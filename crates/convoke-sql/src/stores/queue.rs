@@ -35,16 +35,18 @@ static APPEND: Statement = Statement::new(
     "INSERT INTO convoke_queue (scope, queue, name, tag, due, stored_at, id, message)
     SELECT $1, value->>0, value->>1, value->>2, CAST(value->>3 AS BIGINT), CAST(value->>4 AS BIGINT),
         substr($2, CAST(value->>5 AS INTEGER), 16), substr($2, CAST(value->>5 AS INTEGER) + 16, CAST(value->>6 AS INTEGER))
-    FROM {lists} WHERE true ON CONFLICT DO NOTHING RETURNING number, id",
+    FROM {lists} WHERE true ON CONFLICT (id, queue, scope) DO NOTHING RETURNING number, id",
 );
 static REMOVE: Statement = Statement::new(
-    "DELETE FROM convoke_queue WHERE scope || '' = $1 AND number IN (SELECT CAST(value AS BIGINT) FROM {names})
-    RETURNING number",
+    "DELETE FROM convoke_queue WHERE scope || '' = $1 AND queue || '' = $2 AND id IN ({ids}) RETURNING id",
 );
 /// Postgres may join a subquery with all rows if its statistics are those of an empty table. It looks an array up.
 static REMOVE_BY_ARRAY: Statement = Statement::new(
-    "DELETE FROM convoke_queue WHERE scope || '' = $1 AND number = ANY(ARRAY(SELECT CAST(value AS BIGINT) FROM {names}))
-    RETURNING number",
+    "DELETE FROM convoke_queue WHERE scope || '' = $1 AND queue || '' = $2 AND id = ANY(ARRAY({ids})) RETURNING id",
+);
+static FIND: Statement = Statement::new(
+    "SELECT id FROM ({ids}) AS wanted
+    WHERE (SELECT 1 FROM convoke_queue WHERE id = wanted.id AND queue || '' = $2 AND scope || '' = $1) = 1",
 );
 /// Jumps from one queue to the next in the index.
 static HEADS: Statement = Statement::new(
@@ -80,7 +82,7 @@ macro_rules! page {
 }
 static DUE: Statement = page!(
     "scope = $1 AND queue = $6 AND due <= $7 AND number + 0 > $8
-    AND ($2 = '[]' OR name IN (SELECT value FROM {names})) AND number NOT IN ({numbers})",
+    AND ($2 = '[]' OR name IN (SELECT value FROM {names})) AND id NOT IN ({ids})",
     "due, number"
 );
 static AT_ONCE: Statement = page!("scope = $1 AND due = 0 AND number > $2", "number");
@@ -148,12 +150,16 @@ impl<D: SqlDatabase> QueueStore for SqlQueues<D> {
         self.1.is_held_by_current_task()
     }
 
+    fn may_be_held_by_app(&self) -> bool {
+        self.0.pool.size() as usize > self.0.pool.num_idle() || self.1.is_held()
+    }
+
     fn read<'a>(&'a self, scope: &'a str, query: RowQuery<'a>, limit: usize) -> QueueCall<'a, Vec<QueueRow>> {
         Box::pin(async move {
             let (lists, mut more) = (&mut [String::new(), String::new()], Vec::new());
             let (statement, own) = match &query {
                 RowQuery::Due { queue, names, except, until, after } => {
-                    *lists = [json!(names).to_string(), json!(except).to_string()];
+                    *lists = [json!(names).to_string(), id_list(except)];
                     more = vec![SqlValue::Text(queue), number(*until), number(*after)];
                     (&DUE, [SqlValue::Text(&lists[0]), SqlValue::Text(&lists[1])])
                 }
@@ -170,17 +176,27 @@ impl<D: SqlDatabase> QueueStore for SqlQueues<D> {
         })
     }
 
-    fn remove<'a>(&'a self, scope: &'a str, numbers: &'a [u64], is_synced: bool) -> QueueCall<'a, Vec<u64>> {
+    fn remove<'a>(
+        &'a self,
+        scope: &'a str,
+        queue: &'a str,
+        ids: &'a [Uuid],
+        is_synced: bool,
+    ) -> QueueCall<'a, Vec<Uuid>> {
         Box::pin(async move {
-            if numbers.is_empty() {
-                return Ok(Vec::new());
-            }
-            let (lanes, numbers) = (&self.0, json!(numbers).to_string());
+            let (lanes, ids) = (&self.0, id_list(ids));
             let durability = if is_synced { Durability::Synced } else { Durability::Async };
-            let values = [SqlValue::Text(scope), SqlValue::Text(&numbers)];
+            let values = [SqlValue::Text(scope), SqlValue::Text(queue), SqlValue::Text(&ids)];
             let statement = if D::DIALECT.has_lateral { &REMOVE_BY_ARRAY } else { &REMOVE };
             let removed = lanes.write_in(&lanes.statements, durability, statement, &values).await;
-            Ok(removed.map_err(failure::<D>)?.iter().map(|row| row.count(0)).collect())
+            removed.and_then(ids_of).map_err(failure::<D>)
+        })
+    }
+
+    fn find<'a>(&'a self, scope: &'a str, queue: &'a str, ids: &'a [Uuid]) -> QueueCall<'a, Vec<Uuid>> {
+        Box::pin(async move {
+            let found = self.rows(&FIND, &[scope, queue, &id_list(ids)].map(SqlValue::Text)).await?;
+            ids_of(found).map_err(failure::<D>)
         })
     }
 
@@ -209,6 +225,14 @@ fn queue_row(mut row: StoredRow) -> Result<QueueRow, StoreError> {
     let (number, due, stored, id) = (row.count(0), row.count(1), row.count(2), row.uuid(0)?);
     let (queue, name, tag) = (row.text(1), row.text(2), row.text(3));
     Ok(QueueRow { number, queue, name, id, tag, due, stored, message: row.bytes(4).into() })
+}
+
+fn id_list(ids: &[Uuid]) -> String {
+    json!(Vec::from_iter(ids.iter().map(|id| id.simple().to_string()))).to_string()
+}
+
+fn ids_of(rows: Vec<StoredRow>) -> Result<Vec<Uuid>, StoreError> {
+    rows.into_iter().map(|mut row| row.uuid(0)).collect()
 }
 
 fn signed(number: u64) -> i64 {

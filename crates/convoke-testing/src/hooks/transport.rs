@@ -94,6 +94,10 @@ impl<H: Hooks> Transport for Hooked<dyn Transport, H> {
             self.hooks.enqueue(Box::pin(async move { self.inner.enqueue_copy(job, message, due, by).await })),
         )
     }
+    fn delayed_copies(&self, id: Uuid, by: Instant) -> Call<'_, Vec<DelayedCommand>> {
+        self.inner.delayed_copies(id, by)
+    }
+
     fn cancel_copies(&self, id: Uuid, deadline: Instant) -> Call<'_, Cancellation> {
         self.inner.cancel_copies(id, deadline)
     }

@@ -165,6 +165,14 @@ impl Transport for OutsideTransport {
         let name = format!("enqueue {}", message.name);
         Box::pin(self.life.try_call(name, Some(by), self.enqueue_outside(message, Some(due), Some(job), by)))
     }
+    fn delayed_copies(
+        &self,
+        id: Uuid,
+        by: Instant,
+    ) -> BoxFuture<'_, Result<Vec<DelayedCommand>, TransportError>> {
+        self.inner.delayed_copies(id, by)
+    }
+
     fn cancel_copies(&self, id: Uuid, by: Instant) -> BoxFuture<'_, Result<Cancellation, TransportError>> {
         Box::pin(self.life.try_call("cancel", Some(by), self.inner.cancel_copies(id, by)))
     }

@@ -201,13 +201,23 @@ impl Office {
         assert!(late.duplicate && !self.acme.cancel(late.id).await.unwrap(), "the job has run");
     }
 
+    async fn moves_a_job(&self) {
+        for new_delay in [HOUR / 2, HOUR * 2] {
+            let (old, new) = (self.remind("moved", HOUR).await, self.remind("moved", new_delay).await);
+            assert!(self.acme.cancel(old.id).await.unwrap());
+            assert!(!self.acme.cancel(old.id).await.unwrap(), "the old time was left");
+            assert!(self.acme.cancel(new.id).await.unwrap(), "the new time was removed too");
+        }
+    }
+
     async fn remind(&self, what: &str, delay: Duration) -> convoke::Enqueued {
         self.acme.enqueue(task(what)).idempotency_key(what).after(delay).await.unwrap()
     }
 
     async fn cancels_concurrent_copies(&self) {
+        let due = std::time::SystemTime::now() + HOUR;
         let enqueue = |acme: Mediator| async move {
-            acme.enqueue(task("storm")).idempotency_key("storm").after(HOUR).await.unwrap()
+            acme.enqueue(task("storm")).idempotency_key("storm").at(due).await.unwrap()
         };
         let copies = (0..20).map(|_| enqueue(self.acme.clone())).collect::<JoinSet<_>>().join_all().await;
         assert_eq!(copies.iter().filter(|copy| !copy.duplicate).count(), 1);
@@ -346,6 +356,11 @@ async fn an_event_goes_before_a_cancellation_by_a_release_that_stores_no_positio
 #[tokio::test(start_paused = true)]
 async fn cancelling_a_delayed_job_removes_every_copy_with_its_key() {
     Office::in_process().await.cancels_every_delayed_copy().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn cancelling_the_old_id_of_a_moved_job_leaves_its_new_time() {
+    Office::in_process().await.moves_a_job().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -503,6 +518,7 @@ mod on_servers {
             self.orders_events_and_cancellations().await;
             self.cancels_every_delayed_copy().await;
             self.cancels_concurrent_copies().await;
+            self.moves_a_job().await;
             self.rejects_another_payload().await;
             self.rejects_a_corrected_payload().await;
             self.reports_a_large_reply().await;

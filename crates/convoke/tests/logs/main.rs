@@ -6,4 +6,5 @@ mod groups;
 mod mistakes;
 mod near;
 mod outages;
+mod without_nats;
 mod workflows;

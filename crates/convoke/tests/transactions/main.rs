@@ -17,6 +17,7 @@ mod long_statements;
 mod lost_consumer;
 mod message_ids;
 mod migrations;
+mod mixed_processes;
 mod newer_progress;
 mod on_postgres;
 mod on_sqlite;

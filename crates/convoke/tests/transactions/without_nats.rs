@@ -1,5 +1,7 @@
 //! A service with a database and no broker keeps its waiting work. Dropping a node stands for a kill.
 mod moving;
+mod original_values;
+mod subscriptions;
 mod two_versions;
 
 use std::{

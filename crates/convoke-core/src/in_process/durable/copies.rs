@@ -1,5 +1,6 @@
 //! Lists the rows that hold payloads.
 use tokio::time::Instant;
+use uuid::Uuid;
 
 use super::{
     DurableBus,
@@ -21,8 +22,16 @@ impl DurableBus {
         Ok(self.read(query, PAGE_MAX, by).await?.iter().map(|row| (row.number, copy(row, place))).collect())
     }
 
-    pub(in crate::in_process) async fn erase(&self, number: u64, by: Instant) -> Result<(), TransportError> {
-        self.remove(&[number], by).await.map(drop)
+    pub(in crate::in_process) async fn erase(
+        &self,
+        number: u64,
+        id: Uuid,
+        by: Instant,
+    ) -> Result<(), TransportError> {
+        let is_meant = |row: &QueueRow| {
+            row.id == id || letter_of(row).is_ok_and(|(letter, _)| letter.message.envelope.id() == id)
+        };
+        self.remove_numbered(number, is_meant, by).await.map(drop)
     }
 }
 

@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use super::{
     DurableBus,
-    rows::{TIMER, continues_after, message_of, since_1970, time},
+    rows::{continues_after, message_of, since_1970, time},
     within,
 };
 use crate::{
@@ -15,6 +15,7 @@ use crate::{
         transport::{Cancellation, DelayedCommand, DelayedPage, Receipt, TransportError},
     },
     base::clock::unix_ms,
+    message::payload::Payload,
 };
 
 impl DurableBus {
@@ -22,15 +23,16 @@ impl DurableBus {
     pub(super) async fn delay(
         &self,
         row: QueueRow,
+        payload: &Payload,
         due: SystemTime,
         copy_of: Option<u128>,
         by: Instant,
     ) -> Result<Receipt, TransportError> {
-        let (queue, tag) =
-            (format!("{TIMER}{}", row.name), copy_of.map(|job| format!("{job:x}")).unwrap_or_default());
+        let tag = copy_of.map(|job| format!("{job:x}")).unwrap_or_default();
         let due = since_1970(due).saturating_add(1); // rounded up, so that it is never early and never 0
         let id = row.id;
-        let mut receipt = self.append(vec![QueueRow { queue, tag: tag.clone(), due, ..row }], by).await?;
+        let mut receipt =
+            self.append_sent(vec![QueueRow { tag: tag.clone(), due, ..row }], payload, by).await?;
         // The job is stored, so a failed lookup must not fail the call.
         if copy_of.is_some()
             && let Ok(copies) = self.read(RowQuery::Tagged { tag: &tag, skip: 0 }, PAGE_MAX, by).await
@@ -61,9 +63,21 @@ impl DurableBus {
         Ok(self.delayed_row(id, by).await?.as_ref().and_then(command))
     }
 
+    pub(in crate::in_process) async fn delayed_copies(
+        &self,
+        id: Uuid,
+        by: Instant,
+    ) -> Result<Vec<DelayedCommand>, TransportError> {
+        let Some(job) = self.delayed_row(id, by).await?.filter(|job| !job.tag.is_empty()) else {
+            return Ok(Vec::new());
+        };
+        let copies = self.read(RowQuery::Tagged { tag: &job.tag, skip: 0 }, PAGE_MAX, by).await?;
+        Ok(copies.iter().filter(|row| is_ahead(row)).filter_map(command).collect())
+    }
+
     async fn delayed_row(&self, id: Uuid, by: Instant) -> Result<Option<QueueRow>, TransportError> {
         if !self.settings.store.is_held_by_caller() {
-            within(by, self.write_deferred()).await?;
+            self.unless_app_writes(within(by, self.write_deferred())).await.transpose()?;
         }
         Ok(self.read(RowQuery::Id(id), PAGE_MAX, by).await?.into_iter().find(is_ahead))
     }
@@ -84,19 +98,18 @@ impl DurableBus {
         let is_whole = copies.len() == 1 || continues_after(&copies, PAGE_MAX).is_none();
         let is_whole = is_whole && copies.iter().all(is_ahead);
         copies.retain(is_ahead);
-        let is_removed = if is_deferred {
+        let is_removed = if !is_deferred
+            && let Some(removed) = self.unless_app_writes(self.remove(&copies, by)).await.transpose()?
+        {
+            // A reader may have taken a copy that became due during the removal. If none has, it must still run.
+            if let Some(late) = copies.iter().find(|copy| removed.contains(&copy.id) && !is_ahead(copy)) {
+                return self.append(vec![late.clone()], by).await.map(|_| Cancellation::Missed);
+            }
+            removed.contains(&job.id)
+        } else {
             self.deferred.lock().cancelled.extend(copies.iter().map(|copy| copy.id));
             self.poll_now.notify_one();
             true
-        } else {
-            let removed = self.remove(&copies.iter().map(|copy| copy.number).collect::<Vec<_>>(), by).await?;
-            // A reader may have taken a copy that became due during the removal. If none has, it must still run.
-            if let Some(late) =
-                copies.into_iter().find(|copy| removed.contains(&copy.number) && !is_ahead(copy))
-            {
-                return self.append(vec![late], by).await.map(|_| Cancellation::Missed);
-            }
-            removed.contains(&job.number)
         };
         Ok(if is_whole && is_removed {
             Cancellation::Removed(command(&job).map(Box::new))

@@ -9,7 +9,9 @@ use tracing::{debug, error, info, warn};
 
 use super::{
     parking::{head_of, place_of},
+    remove_rows,
     rows::{DEAD, GROUP, HELD, JOB, PARKED, REPLAY, TIMER, letter_of, message_of, time},
+    unavailable,
 };
 use crate::{
     backend::{
@@ -123,7 +125,7 @@ impl RowForwarder {
             let mut moved = Vec::new();
             for (row, message) in lane {
                 match async { self.forward(row, message.transpose()?).await }.await {
-                    Ok(()) => moved.push(row.number),
+                    Ok(()) => moved.push(row),
                     Err(error) if self.is_permanent(&error) => {
                         error!(number = row.number, %error, "failed to move a row of `convoke_queue`; it stays there");
                     }
@@ -133,7 +135,7 @@ impl RowForwarder {
             (moved, Ok(()))
         });
         let (moved, ends): (Vec<_>, Vec<_>) = join_all(lanes).await.into_iter().unzip();
-        let moved = self.store.remove(&self.scope, &moved.concat(), true).await?;
+        let moved = remove_rows(&*self.store, &self.scope, moved.concat()).await?;
         ends.into_iter().collect::<Result<(), _>>().map(|()| moved.len())
     }
 
@@ -184,8 +186,4 @@ impl RowForwarder {
             _ => Err(refused()),
         }
     }
-}
-
-fn unavailable(cause: impl std::fmt::Display) -> TransportError {
-    TransportError::new(TransportErrorKind::Unavailable, cause.to_string())
 }

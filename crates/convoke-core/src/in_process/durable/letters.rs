@@ -24,12 +24,36 @@ fn replay_tag(letter: u64) -> String {
 }
 
 impl DurableBus {
+    /// Returns a letter's row, and keeps the value of its message.
+    pub(super) fn letter_row(
+        &self,
+        queue: &str,
+        letter: DeadLetter,
+        order: ReplayOrder,
+    ) -> Result<QueueRow, TransportError> {
+        let payload = letter.message.payload.clone();
+        let row = letter_row(queue, letter, order)?;
+        self.keep(std::slice::from_ref(&row), &payload, 0);
+        Ok(row)
+    }
+
+    /// Reads a letter for its handler.
+    pub(super) fn letter_of(&self, row: &QueueRow) -> Result<(DeadLetter, ReplayOrder), TransportError> {
+        let (mut letter, order) = letter_of(row)?;
+        self.originals.lock().restore(row, &mut letter.message.payload);
+        Ok((letter, order))
+    }
+
+    async fn dead_row(&self, number: u64, by: Instant) -> Result<Option<QueueRow>, TransportError> {
+        Ok(self.read(RowQuery::Number(number), 1, by).await?.pop().filter(|row| row.queue == DEAD))
+    }
+
     pub(in crate::in_process) async fn dead_letter(
         &self,
         letter: DeadLetter,
         by: Instant,
     ) -> Result<u64, TransportError> {
-        let row = letter_row(DEAD, letter, ReplayOrder::default())?;
+        let row = self.letter_row(DEAD, letter, ReplayOrder::default())?;
         let (id, receipt) = (row.id, self.append(vec![row], by).await?);
         if !receipt.duplicate {
             return Ok(receipt.sequence);
@@ -49,7 +73,7 @@ impl DurableBus {
         let queue = format!("{REPLAY}{}", letter.target());
         let is_job = letter.subscription == Subscription::Jobs;
         let reader = if is_job { format!("{JOB}{}", letter.message.name) } else { queue.clone() };
-        let row = QueueRow { tag: replay_tag(order.letter), ..letter_row(&queue, letter, order)? };
+        let row = QueueRow { tag: replay_tag(order.letter), ..self.letter_row(&queue, letter, order)? };
         self.append(vec![row], by).await?;
         Ok(self.readers.lock().contains_key(&reader))
     }
@@ -100,8 +124,7 @@ impl DeadLetters for TableLetters {
 
     fn show(&self, number: u64, by: Instant) -> QueueCall<'_, Option<StoredDeadLetter>> {
         Box::pin(async move {
-            let found = self.0.read(RowQuery::Number(number), 1, by).await?;
-            found.first().filter(|row| row.queue == DEAD).map(|row| self.0.stored_letter(row)).transpose()
+            self.0.dead_row(number, by).await?.map(|row| self.0.stored_letter(&row)).transpose()
         })
     }
 
@@ -109,7 +132,7 @@ impl DeadLetters for TableLetters {
         Box::pin(async move { Ok(self.replay_on(number, None, by).await? != ReplayOutcome::NotFound) })
     }
 
-    /// Processes do not know of each other, so the replay waits unless this node takes it, whatever `node` is.
+    /// The replay waits unless this node takes it, whatever `node` is.
     fn replay_on<'a>(
         &'a self,
         number: u64,
@@ -117,9 +140,10 @@ impl DeadLetters for TableLetters {
         by: Instant,
     ) -> QueueCall<'a, ReplayOutcome> {
         Box::pin(async move {
-            let Some(StoredDeadLetter { letter, .. }) = self.show(number, by).await? else {
+            let Some(row) = self.0.dead_row(number, by).await? else {
                 return Ok(ReplayOutcome::NotFound);
             };
+            let (letter, _) = self.0.letter_of(&row)?;
             let letter = match node.and_then(|node| letter.moved_to(node)) {
                 Some(moved) => self.0.release_key(letter, by).await.map(|()| moved)?,
                 None => letter,
@@ -127,18 +151,18 @@ impl DeadLetters for TableLetters {
             if !self.0.give_back(letter, ReplayOrder { letter: number, skip: false }, by).await? {
                 return Ok(ReplayOutcome::Waiting);
             }
-            self.0.remove(&[number], by).await.map(|_| ReplayOutcome::Sent)
+            self.0.remove(&[row], by).await.map(|_| ReplayOutcome::Sent)
         })
     }
 
     fn discard(&self, number: u64, by: Instant) -> QueueCall<'_, bool> {
         Box::pin(async move {
-            let Some(stored) = self.show(number, by).await? else { return Ok(false) };
+            let Some(row) = self.0.dead_row(number, by).await? else { return Ok(false) };
             let replays =
                 self.0.read(RowQuery::Tagged { tag: &replay_tag(number), skip: 0 }, PAGE_MAX, by).await?;
-            self.0.remove(&Vec::from_iter(replays.iter().map(|row| row.number)), by).await?;
-            self.0.release_key(stored.letter, by).await?;
-            Ok(!self.0.remove(&[number], by).await?.is_empty())
+            self.0.remove(&replays, by).await?;
+            self.0.release_key(letter_of(&row)?.0, by).await?;
+            Ok(!self.0.remove(&[row], by).await?.is_empty())
         })
     }
 }

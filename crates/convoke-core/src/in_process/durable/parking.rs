@@ -5,7 +5,7 @@ use uuid::Uuid;
 
 use super::{
     TableLetters,
-    rows::{HELD, PARKED, ReplayOrder, hashed_id, letter_of, letter_row, unreadable},
+    rows::{HELD, PARKED, ReplayOrder, hashed_id, unreadable},
 };
 use crate::{
     backend::{
@@ -46,7 +46,8 @@ impl ParkingStore for TableLetters {
                 });
             }
             let parked = self.0.read(RowQuery::Tagged { tag: &tag(PARKED, place), skip: 0 }, 1, by).await?;
-            let first = parked.first().map(|row| letter_of(row).map(|(letter, _)| (row.number, letter)));
+            let first =
+                parked.first().map(|row| self.0.letter_of(row).map(|(letter, _)| (row.number, letter)));
             Ok(ParkingState { first: first.transpose()?, ..ParkingState::default() })
         })
     }
@@ -64,14 +65,16 @@ impl ParkingStore for TableLetters {
                 self.0.append(vec![row], by).await?;
             }
             let replaced = holds.iter().filter(|hold| hold.name == place.handler && hold.id != id);
-            self.0.remove(&replaced.map(|hold| hold.number).collect::<Vec<_>>(), by).await.map(drop)
+            self.0.remove(&replaced.cloned().collect::<Vec<_>>(), by).await.map(drop)
         })
     }
 
     fn park<'a>(&'a self, place: &'a ParkingKey, letter: DeadLetter, by: Instant) -> QueueCall<'a, bool> {
         Box::pin(async move {
-            let row =
-                QueueRow { tag: tag(PARKED, place), ..letter_row(PARKED, letter, ReplayOrder::default())? };
+            let row = QueueRow {
+                tag: tag(PARKED, place),
+                ..self.0.letter_row(PARKED, letter, ReplayOrder::default())?
+            };
             if self.0.read(RowQuery::Tagged { tag: &row.tag, skip: PARKED_MAX - 1 }, 1, by).await?.is_empty()
             {
                 return self.0.append(vec![row], by).await.map(|_| true);
@@ -80,7 +83,9 @@ impl ParkingStore for TableLetters {
         })
     }
 
-    fn unpark<'a>(&'a self, _: &'a ParkingKey, number: u64, by: Instant) -> QueueCall<'a, ()> {
-        Box::pin(async move { self.0.remove(&[number], by).await.map(drop) })
+    fn unpark<'a>(&'a self, place: &'a ParkingKey, number: u64, by: Instant) -> QueueCall<'a, ()> {
+        Box::pin(async move {
+            self.0.remove_numbered(number, |row| row.tag == tag(PARKED, place), by).await.map(drop)
+        })
     }
 }

@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 use super::{
     DurableBus,
-    rows::{GROUP, JOB, REPLAY, TIMER, continues_after, incoming, letter_of, message_of},
+    rows::{DEAD, GROUP, JOB, REPLAY, TIMER, continues_after, incoming, message_of},
 };
 use crate::{
     BoxError,
@@ -44,6 +44,8 @@ pub(super) const LOOK_AHEAD_MS: u64 = 1000;
 const TIMER_STEP_MS: u64 = 20;
 /// The pause after a failed call, and before a message that was handed back is read again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// The longest time that deleting a replayed dead letter may take.
+const REMOVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What has failed.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -73,11 +75,13 @@ struct QueueReader {
     names: Vec<&'static str>,
     in_flight_max: usize,
     window: Option<InFlightWindow>,
-    /// Each returns its row's number, and `true` if the row is settled.
-    running: JoinSet<(u64, bool)>,
+    /// Each returns its row's ID, and `true` if the row is settled.
+    running: JoinSet<(Uuid, bool)>,
     /// The rows that are running, unreadable, or settled and not deleted yet.
-    taken: BTreeSet<u64>,
-    settled: Vec<u64>,
+    taken: BTreeSet<Uuid>,
+    settled: Vec<Uuid>,
+    /// The numbers of the dead letters whose replays it has taken.
+    replayed: Vec<u64>,
     /// `None` if the queue had nothing more to take.
     read_at: Option<Instant>,
     /// The lease, and when to renew it.
@@ -136,6 +140,7 @@ impl DurableBus {
                 running: JoinSet::new(),
                 taken: BTreeSet::new(),
                 settled: Vec::new(),
+                replayed: Vec::new(),
                 read_at: None,
                 lease: None,
             };
@@ -173,14 +178,14 @@ impl DurableBus {
                     if let Some(reader) = self.readers.lock().get(queue) {
                         reader.notify_one();
                     } else if [JOB, TIMER, GROUP].iter().any(|kind| queue.starts_with(kind))
-                        && !self.groups.lock().is_left_to_another(queue)
+                        && !self.known.lock().record.processes.values().any(|other| other.reads(queue))
                     {
                         let polls = before.get(queue).map_or(1, |polls| polls + 1);
                         unread.insert(queue.clone(), polls);
                         if polls == UNREAD_POLLS {
                             warn!(
                                 queue,
-                                "messages wait in `convoke_queue`, and this node has no handler for them; deploy one, or delete the rows"
+                                "messages wait in `convoke_queue`, and no process has a handler for them; deploy one, or delete the rows"
                             );
                         }
                     }
@@ -263,9 +268,7 @@ impl QueueReader {
     async fn read(&mut self) -> Result<Option<Instant>, BoxError> {
         let wanted = if let QueueKind::Jobs(name) = self.kind { self.consume.job_room(name) } else { None };
         let limit = self.room().min(PAGE_MAX).min(wanted.unwrap_or(usize::MAX));
-        if limit == 0
-            || self.kind == QueueKind::Events && self.bus.groups.lock().is_left_to_another(&self.queue)
-        {
+        if limit == 0 || self.bus.known.lock().is_left_to_another(&self.queue) {
             return Ok(None); // the poll asks again
         }
         // The time is taken first, so that a job which was cancelled before it was due is not among the rows.
@@ -274,6 +277,13 @@ impl QueueReader {
         let (queue, names, until) = (&*self.queue, &*self.names, now + LOOK_AHEAD_MS);
         let query = RowQuery::Due { queue, names, except: &except, until, after: 0 };
         let page = self.bus.settings.store.read(&self.bus.scope, query, limit).await?;
+        if self.kind == QueueKind::Events && !page.is_empty() {
+            // The page may have passed over events for a process that has just started.
+            self.bus.refresh().await?;
+            if self.bus.known.lock().is_left_to_another(queue) {
+                return Ok(None);
+            }
+        }
         if self.lease.is_none() && page.first().is_some_and(|row| row.due <= now) {
             // The page is read again, because the previous holder may have settled some of it.
             return Ok(self.take_lease().await?.then(Instant::now));
@@ -283,7 +293,7 @@ impl QueueReader {
                 let wait = row.due.saturating_sub(unix_ms()).max(TIMER_STEP_MS);
                 return Ok(Some(Instant::now() + Duration::from_millis(wait)));
             }
-            self.taken.insert(row.number);
+            self.taken.insert(row.id);
             if let Err(error) = self.hand_over(row) {
                 error!(queue = self.queue, number = row.number, %error, "skipping an unreadable row; it stays in the table");
                 let problem =
@@ -295,17 +305,18 @@ impl QueueReader {
     }
 
     fn hand_over(&mut self, row: &QueueRow) -> Result<(), TransportError> {
-        let (consume, number) = (&self.consume, row.number);
+        let (consume, id) = (&self.consume, row.id);
         let settling = if self.kind == QueueKind::Replays {
-            let (letter, order) = letter_of(row)?;
-            self.settled.push(order.letter);
+            let (letter, order) = self.bus.letter_of(row)?;
+            self.replayed.push(order.letter);
             let (handler, holds, skip) = (letter.handler, letter.holds, order.skip);
             let replay = Replay { handler, number: letter.replays + 1, keep: KEEP, holds, skip };
             begin(&|| consume.replay(letter.message.clone(), replay.clone()))
         } else {
-            let position = Some(Position { epoch: LOCAL_EPOCH, sequence: number });
-            let message =
+            let position = Some(Position { epoch: LOCAL_EPOCH, sequence: row.number });
+            let mut message =
                 incoming(row, message_of(row.id, &row.message)?, position, Some(row.stored.max(row.due)));
+            self.bus.originals.lock().restore(row, &mut message.payload);
             begin(&|| consume.consume(message.clone()))
         };
         let (membership, underway) =
@@ -316,16 +327,16 @@ impl QueueReader {
             if settled == Some(Settled::HandBack) {
                 let _ = timeout(RETRY_PAUSE, membership.left()).await; // either ends the pause
             }
-            (number, settled == Some(Settled::Done))
+            (id, settled == Some(Settled::Done))
         });
         Ok(())
     }
 
-    fn note(&mut self, ended: Result<(u64, bool), JoinError>) {
+    fn note(&mut self, ended: Result<(Uuid, bool), JoinError>) {
         match ended {
-            Ok((number, true)) => self.settled.push(number),
-            Ok((number, false)) => {
-                self.taken.remove(&number);
+            Ok((id, true)) => self.settled.push(id),
+            Ok((id, false)) => {
+                self.taken.remove(&id);
                 self.read_at = Some(Instant::now());
             }
             Err(_) => {} // the runtime is shutting down
@@ -334,10 +345,19 @@ impl QueueReader {
 
     /// It does not wait for the disk, because a row that comes back finds its claim completed.
     async fn delete_settled(&mut self) -> Result<(), BoxError> {
+        while let Some(&letter) = self.replayed.last() {
+            self.bus
+                .remove_numbered(letter, |row| row.queue == DEAD, Instant::now() + REMOVE_TIMEOUT)
+                .await?;
+            self.replayed.pop();
+        }
         if !self.settled.is_empty() {
-            self.bus.settings.store.remove(&self.bus.scope, &self.settled, false).await?;
-            for number in self.settled.drain(..) {
-                self.taken.remove(&number);
+            // A deferred row may be the successor of a settled one, or the same row again.
+            self.bus.write_deferred().await?;
+            self.bus.settings.store.remove(&self.bus.scope, &self.queue, &self.settled, false).await?;
+            for id in self.settled.drain(..) {
+                self.bus.originals.lock().remove(&self.queue, id);
+                self.taken.remove(&id);
             }
         }
         Ok(())

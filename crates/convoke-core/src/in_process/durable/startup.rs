@@ -81,10 +81,8 @@ pub(crate) async fn prepare_waiting_work(
         let (scope, node, plan) = (scope_of(&node.identity), node.clone(), plan.clone());
         return move_all(RowForwarder { store, scope, node, plan }, is_responsive, tasks).await;
     }
-    if let Some(table) = node.transport.in_process().and_then(InProcess::table)
-        && !node.stores.inbox.has_one_writer()
-    {
-        table.join_peers(node.stores.inbox.clone(), tasks).await;
+    if let Some(table) = node.transport.in_process().and_then(InProcess::table) {
+        table.join(node, plan, tasks).await;
     }
     let has_commands = node.endpoints.values().any(|endpoint| endpoint.info.kind == MessageKind::Command);
     let is_affected = node.transport.test_clock().is_none() && (has_commands || !plan.groups.is_empty());

@@ -66,6 +66,12 @@ impl ViewGaps {
         }
     }
 
+    pub(crate) fn warn_of_empty_start(&self) {
+        if !self.may_forget {
+            warn!("without NATS, the views lack the events from before this start; {REMEDY}");
+        }
+    }
+
     /// Notes that the stream has dropped the events before this time.
     pub(crate) fn begin_at(&self, oldest: SystemTime) {
         if self.may_forget {

@@ -14,6 +14,7 @@ use crate::{
         projection::{KeptEvent, LOCAL_EPOCH, ProjectionRecord, ProjectionStore},
         transport::{Incoming, Outgoing, PARTITION_UNKEYED, Position, TransportError, TransportErrorKind},
     },
+    handler::catalog::MessageEntry,
     message::{
         Message, MessageKind,
         codec::{Codec, Limits},
@@ -58,7 +59,7 @@ pub(crate) struct HistoryWriter {
 }
 
 impl HistoryWriter {
-    pub(super) fn new(
+    pub(crate) fn new(
         store: Arc<dyn ProjectionStore>,
         scope: String,
         projected: impl Iterator<Item = &'static str>,
@@ -73,6 +74,10 @@ impl HistoryWriter {
             limits,
             tenant_header,
         }
+    }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> {
+        self.types.keys().copied()
     }
 
     pub(crate) fn wants(&self, name: &str) -> bool {
@@ -116,7 +121,12 @@ impl HistoryWriter {
     fn row(&self, message: Outgoing, position: Position, stored: SystemTime) -> Result<KeptEvent, String> {
         let name = message.name;
         let tenant = self.tenant_header.as_deref().and_then(|header| message.envelope.headers.get(header));
-        let key = self.types.get(name).copied().flatten().and_then(|key| key(&message.payload, &self.limits));
+        let key = match self.types.get(name) {
+            Some(key) => key.and_then(|key| key(&message.payload, &self.limits)),
+            // Another process keeps this type.
+            None => (inventory::iter::<MessageEntry>().filter(|entry| entry.name == name))
+                .find_map(|entry| (entry.read_key)(&message.payload, &self.limits).ok()?),
+        };
         // A database may reject a text with a NUL, and the key is only a convenience.
         let key = key.filter(|key| !key.contains('\0')).map(|key| tenant_key(tenant, key));
         let StagedRow { id, bytes } = StagedRow::of(&StagedItem { message, due: StagedDue::Published })?;

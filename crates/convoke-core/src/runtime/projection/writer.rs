@@ -124,7 +124,7 @@ impl<'a> Writer<'a> {
         match self.projection.load().await? {
             Some(stored) => (self.record, self.version) = stored,
             None if self.projection.was_forgotten() => return Ok(HEARTBEAT),
-            None => self.save(self.projection.new_record().await?, None).await?,
+            None => self.save(self.projection.new_record(self.node).await?, None).await?,
         }
         let (stopped_at, retry_at) = self.retry;
         let backoff = retry_at.saturating_duration_since(Instant::now());

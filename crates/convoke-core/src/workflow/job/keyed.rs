@@ -21,6 +21,8 @@ use crate::{
 
 /// The longest time that `enqueue` and `cancel` wait for a store. They need only the broker, so they then go on without.
 const LOOKUP_MAX: Duration = Duration::from_secs(1);
+/// Copies that are due at most this far apart repeat one request.
+const SAME_TIME: Duration = Duration::from_secs(1);
 
 /// Jobs that were enqueued or cancelled without their store.
 static UNCHECKED: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
@@ -99,6 +101,9 @@ impl NodeInner {
         let was_moving = self.is_moving.load(Ordering::SeqCst);
         let is_own = viewer.is_operator()
             || self.transport.find_delayed(id, deadline).await?.is_some_and(|job| viewer.sees(&job.envelope));
+        if is_own && !self.config.edition.is_2027() && self.is_rescheduled(id, deadline).await? {
+            return self.transport.cancel(id, deadline).await;
+        }
         let cancelled =
             if is_own { self.transport.cancel_copies(id, deadline).await? } else { Cancellation::Missed };
         let job = match cancelled {
@@ -116,6 +121,15 @@ impl NodeInner {
             Ok(!matches!(state, JobState::Unknown | JobState::GaveUp { .. }))
         };
         Ok(!Box::pin(unless_unavailable(&job.name, deadline, has_started)).await)
+    }
+
+    /// Returns `true` if the job was enqueued again for another time after this copy. Cancelling the copy then completes a move.
+    async fn is_rescheduled(&self, id: Uuid, deadline: Instant) -> Result<bool, TransportError> {
+        let copies = self.transport.delayed_copies(id, deadline).await?;
+        let own = copies.iter().find(|copy| copy.envelope.id() == id);
+        Ok(own.zip(copies.iter().max_by_key(|copy| copy.position)).is_some_and(|(own, newest)| {
+            newest.due.duration_since(own.due).unwrap_or_else(|earlier| earlier.duration()) > SAME_TIME
+        }))
     }
 
     async fn job_state(&self, command: &str, key: &ClaimKey) -> Result<JobState<StoredOutcome>, StoreError> {
