@@ -1,6 +1,7 @@
 //! Backlogs and limits across nodes: what a backlog costs other commands, and what `rate` and `exclusive` cost.
 
 pub(crate) mod backlog;
+pub(crate) mod failing;
 pub(crate) mod rate;
 pub(crate) mod tenants;
 

@@ -104,6 +104,9 @@ enum Bench {
     /// The node whose backlog is measured.
     #[command(hide = true)]
     BacklogNode { url: String },
+    /// The node whose jobs fail.
+    #[command(hide = true)]
+    FailingNode { nats: String, redis: String },
     /// Request and reply over NATS with metrics and traces, beside the same without.
     Telemetry(Plan),
     /// Writes and reads of a replicated store, in the process and over HTTP.
@@ -135,6 +138,8 @@ enum JobBench {
     Rate,
     /// A quiet tenant's latency, next to another tenant's backlog of the same command and without one.
     Tenants,
+    /// A healthy job's latency and the node's memory, next to a tenth of `--backlog` failing jobs and without them.
+    Failing,
     /// Exclusive commands with distinct keys, next to the same commands without `exclusive`.
     Exclusive,
     /// A job's `state`, next to a repeated `send` that gets the stored reply.
@@ -149,6 +154,7 @@ impl JobBench {
     fn measure(self) -> Measure {
         match self {
             Self::Backlog => limits::backlog::run,
+            Self::Failing => limits::failing::run,
             Self::Rate => limits::rate::run,
             Self::Tenants => limits::tenants::run,
             Self::Exclusive => idempotent::exclusive::run,
@@ -251,6 +257,7 @@ fn main() -> ExitCode {
             measured(&plan, &[postgres_peers::jobs_without_nats, limits::backlog::run_without_nats])
         }
         Bench::Builds(plan) => measured(&plan, &[builds::debug, builds::static_binary]),
+        Bench::FailingNode { nats, redis } => limits::failing::run_node(nats, redis).map(|()| true),
         Bench::BacklogNode { url } => limits::backlog::run_node(url).map(|()| true),
         Bench::Telemetry(plan) => measured(&plan, &[requests::observed]),
         Bench::Cluster(plan) => {
@@ -309,6 +316,7 @@ const GOALS: &[Measure] = &[
     cluster::reads,
     idempotent::run,
     limits::backlog::run,
+    limits::failing::run,
     reads::rebuild::run,
     jobs::listing,
     reads::history::run,

@@ -60,7 +60,7 @@ pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<(), BoxError> {
         place.run(start(App::new("importer").node("importer").discover_in(&[]), servers[0].url()))?;
     place.run(enqueue_all(importer.mediator(), plan.backlog, |number| CallWebhook { number }))?;
     place.run(importer.stop());
-    compare(plan, report, &nodes, plan.backlog, "")
+    compare(plan, report, &nodes, plan.backlog, ("", RATIO_MAX))
 }
 
 /// The same on Postgres without NATS. Every second job is delayed, and the node starts after the backlog is stored.
@@ -74,7 +74,7 @@ pub(crate) fn run_without_nats(plan: &Plan, report: &mut Report) -> Result<(), B
     place.run(enqueuing.buffer_unordered(ENQUEUING_MAX).try_collect::<()>())?;
     place.run(importer.stop());
     let nodes = [spawn(&servers[0].url())?, spawn(&servers[1].url())?];
-    compare(plan, report, &nodes, plan.waiting, ", on Postgres without NATS")
+    compare(plan, report, &nodes, plan.waiting, (", on Postgres without NATS", RATIO_MAX))
 }
 
 async fn enqueue_waiting(mediator: Mediator, number: u32) -> Result<(), BoxError> {
@@ -96,12 +96,12 @@ fn app(started: &Arc<Notify>) -> App {
 }
 
 /// Measures the latency first, so that both nodes have worked when their memory is read.
-fn compare(
+pub(super) fn compare(
     plan: &Plan,
     report: &mut Report,
     [loaded, idle]: &[RefCell<Program>; 2],
     jobs: u32,
-    setup: &str,
+    (setup, latency_ratio_max): (&str, f64),
 ) -> Result<(), BoxError> {
     let name = format!("next to {} jobs", number(jobs.into(), 0));
     let latency = |node: &RefCell<Program>, time: Duration| {
@@ -112,7 +112,7 @@ fn compare(
     let sides = rounds::run(&plan.with_goal_rounds(), sides)?;
     let title = format!("another command, from `enqueue` to the start of its handler{setup}");
     report.table(&title, Unit { name: "median us, lower is better", decimals: 0 }, &sides);
-    report.ratio(&sides[0], &sides[1], Goal::AtMost(RATIO_MAX));
+    report.ratio(&sides[0], &sides[1], Goal::AtMost(latency_ratio_max));
 
     let memory = |node: &RefCell<Program>| Ok(Sample::new(resident_mb(node.borrow().id())?));
     let sides = vec![Side::new(&name, |_| memory(loaded)), Side::new("idle", |_| memory(idle))];
@@ -140,18 +140,23 @@ pub(crate) fn run_node(url: String) -> Result<(), BoxError> {
             let (mediator, started) = (node.mediator(), started.clone());
             async move {
                 let time = Duration::from_millis(line.parse()?);
-                Ok(latency_us(&mediator, &started, time).await?.to_string())
+                Ok(latency_us(&mediator, Signal, &started, time).await?.to_string())
             }
         })
         .await
     })
 }
 
-async fn latency_us(mediator: &Mediator, started: &Notify, time: Duration) -> Result<f64, BoxError> {
+pub(super) async fn latency_us(
+    mediator: &Mediator,
+    job: impl Command,
+    started: &Notify,
+    time: Duration,
+) -> Result<f64, BoxError> {
     let (end, mut latencies) = (Instant::now() + time, Vec::new());
     while Instant::now() < end {
         let begun = Instant::now();
-        mediator.enqueue(Signal).await?;
+        mediator.enqueue(job.clone()).await?;
         timeout(STARTED_WITHIN, started.notified())
             .await
             .map_err(|_| "a command is stuck behind the backlog")?;

@@ -29,7 +29,7 @@ pub(crate) use history::HistoryFlags;
 pub(crate) use jobs::{EnqueueFlags, JobFlags, JobListFlags, JobsCommand, ScheduleCommand};
 pub use messages::{MessageFlags, TIMEOUT_MAX, TailFlags};
 pub(crate) use migrate::MigrateFlags;
-pub(crate) use pause::{PauseFlags, ResumeFlags};
+pub(crate) use pause::{GiveUpFlags, PauseFlags, ResumeFlags};
 pub(crate) use projection::{ProjectionCommand, ProjectionFlags};
 pub(crate) use store::StoreCommand;
 

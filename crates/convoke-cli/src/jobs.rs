@@ -3,6 +3,7 @@
 //! A running node does the work, because only it has the service's stores and message types.
 mod desk;
 pub(crate) mod erase;
+pub(crate) mod give_up;
 pub(crate) mod history;
 pub(crate) mod letter_search;
 pub(crate) mod pauses;
@@ -29,7 +30,8 @@ use desk::{JobDesk, Wanted, refused, unexpected};
 const SEARCH_FOR: Duration = Duration::from_secs(10);
 /// A failed step may have had its effect, so a job that ended there would skip its compensation.
 const WHEN_CANCELLED: &str = "If the job has begun a step, this takes effect at its current or next wait. Until then it keeps \
-    running, and a failing step is still retried.";
+    running, and a failing step is still retried. While the handler is paused, any key is accepted, and applies to a \
+    job that is due already.";
 
 /// A job that was stored.
 #[derive(Debug, Serialize)]

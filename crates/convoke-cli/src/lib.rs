@@ -108,6 +108,7 @@ async fn perform_extra(
         ExtraCommand::History(flags) => jobs::history::history(flags, settings, printer).await,
         ExtraCommand::Jobs { command } => jobs::run(command, settings, printer).await,
         ExtraCommand::Erase(flags) => jobs::erase::erase(flags, settings, printer).await,
+        ExtraCommand::GiveUp(flags) => jobs::give_up::give_up(flags, settings, printer).await,
         ExtraCommand::Migrate(flags) => migrate::run(flags, settings, printer).await,
         ExtraCommand::Pause(flags) => jobs::pauses::pause(flags, settings, printer).await,
         ExtraCommand::Resume(flags) => jobs::pauses::resume(flags, settings, printer).await,

@@ -55,7 +55,8 @@ pub struct Config {
     /// The delay after the first failed attempt. It doubles after each attempt, and jitter shortens it by up
     /// to half. Default: 200 ms.
     pub backoff: Duration,
-    /// The maximum delay between attempts. Default: 30 s.
+    /// The maximum delay between attempts. Default: 30 s. In edition 2027, delays grow to five minutes in an outage
+    /// unless you change this or `backoff`.
     pub backoff_max: Duration,
     /// How long an event or enqueued command may go without progress while it waits for an unavailable
     /// dependency or postpones itself with `Failure::later`. After that it is dead-lettered. Default: 24 h.

@@ -137,6 +137,7 @@ pub mod __private {
     pub use crate::handler::catalog::{Entry, MessageEntry};
     pub use crate::handler::{Nth, Slot, SlotOf, Sole};
     pub use crate::message::accepts;
+    pub use crate::message::error_texts;
     pub use crate::message::schema::{SchemaOf, Schemas, WithSchema, WithoutSchema};
     #[cfg(feature = "garde")]
     pub use crate::message::validate::garde_validate;

@@ -3,6 +3,7 @@ pub mod codec;
 pub(crate) mod denied;
 pub(crate) mod envelope;
 pub(crate) mod error;
+pub mod error_texts;
 pub(crate) mod outcome;
 pub(crate) mod payload;
 pub(crate) mod problem;

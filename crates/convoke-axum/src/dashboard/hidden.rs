@@ -1,7 +1,5 @@
+use convoke_core::__private::error_texts::{UNDECODABLE, is_undecodable};
 use serde_json::Value;
-
-/// The beginning of the error of a message that no handler could decode.
-pub(super) const UNDECODABLE: &str = "undecodable";
 
 /// Names of fields that are left out of messages before these are shown.
 #[derive(Debug, Clone, Default)]
@@ -33,7 +31,7 @@ impl HiddenFields {
 
     /// The error without the value that it quotes when a message could not be decoded: it may be that of a hidden field.
     pub(super) fn strip_error(&self, error: &str) -> String {
-        let quotes = !self.is_empty() && error.starts_with(UNDECODABLE);
+        let quotes = !self.is_empty() && is_undecodable(error);
         if quotes {
             format!("{UNDECODABLE}: the payload does not match the message type")
         } else {

@@ -6,6 +6,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+use convoke_core::__private::error_texts::is_undecodable;
 use convoke_core::{
     Mediator,
     backend::transport::{Subscription, TransportError},
@@ -14,7 +15,7 @@ use convoke_core::{
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::{hidden::UNDECODABLE, names::named};
+use super::names::named;
 use cause::cause;
 
 /// The most dead letters that are counted. Beyond that, the page shows "more than".
@@ -116,7 +117,7 @@ impl DeadLetterGroup {
             since_unix_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
             on: String::new(),
             per_node: false,
-            undecodable: reason.handler.is_empty() && reason.cause.starts_with(UNDECODABLE),
+            undecodable: reason.handler.is_empty() && is_undecodable(&reason.cause),
             nodes: BTreeSet::new(),
         }
     }

@@ -2,9 +2,9 @@
 use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use super::{
-    BulkFlags, Cli, DeadCommand, DeadFilter, EnqueueFlags, EraseFlags, Global, GroupCommand, HistoryFlags,
-    JobsCommand, ListFlags, MigrateFlags, PauseFlags, ProjectionCommand, ResumeFlags, Run, ScheduleCommand,
-    StoreCommand,
+    BulkFlags, Cli, DeadCommand, DeadFilter, EnqueueFlags, EraseFlags, GiveUpFlags, Global, GroupCommand,
+    HistoryFlags, JobsCommand, ListFlags, MigrateFlags, PauseFlags, ProjectionCommand, ResumeFlags, Run,
+    ScheduleCommand, StoreCommand,
 };
 
 /// The id of `dead replay --on`.
@@ -77,6 +77,8 @@ pub(crate) enum ExtraCommand {
     Erase(EraseFlags),
     /// Ends the pause of a handler.
     Resume(ResumeFlags),
+    /// Turns a handler's failing messages into dead letters. Without --yes, it only counts them.
+    GiveUp(GiveUpFlags),
     /// Lists a service's projections, and skips the event that stopped one. Needs only the service's database.
     Projection {
         /// What to do with them.

@@ -1,4 +1,4 @@
-//! The flags of `convoke pause` and `convoke resume`.
+//! The flags of `convoke pause`, `resume` and `give-up`.
 use clap::Args;
 
 /// The handler to pause.
@@ -26,4 +26,23 @@ pub(crate) struct ResumeFlags {
     /// The handler's service, if several are running.
     #[arg(long, value_name = "NAME")]
     pub(crate) service: Option<String>,
+}
+
+/// The failing messages to dead-letter.
+#[derive(Debug, Args)]
+pub(crate) struct GiveUpFlags {
+    /// The handler, as `convoke nodes` shows it. The part after `::` is enough if it is unique.
+    pub(crate) handler: String,
+    /// Only the messages with this key or job key.
+    #[arg(long)]
+    pub(crate) key: Option<String>,
+    /// Only the messages of this tenant.
+    #[arg(long)]
+    pub(crate) tenant: Option<String>,
+    /// The handler's service, if several are running.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) service: Option<String>,
+    /// Dead-letters the messages instead of counting them.
+    #[arg(long)]
+    pub(crate) yes: bool,
 }

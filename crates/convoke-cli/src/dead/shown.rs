@@ -1,6 +1,7 @@
 use std::fmt;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use convoke_core::__private::error_texts::is_undecodable;
 use convoke_core::{
     backend::transport::Payload,
     codec::{Codec, ShownPayload},
@@ -125,7 +126,7 @@ fn time(at: Timestamp) -> String {
 
 fn handler(shown: &ShownLetter) -> &str {
     match &*shown.handler {
-        "" if shown.errors.first().is_some_and(|error| error.starts_with("undecodable")) => "failed decoding",
+        "" if shown.errors.first().is_some_and(|error| is_undecodable(error)) => "failed decoding",
         "" => "no handler",
         handler => handler,
     }

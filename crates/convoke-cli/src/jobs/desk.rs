@@ -2,6 +2,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use convoke_core::{
+    __private::error_texts::is_not_understood,
     MessageKind,
     report::{JobAdminError, JobAdminErrorKind, JobMailbox, JobReply, JobRequest, NodeReport},
 };
@@ -16,8 +17,6 @@ use crate::{
 
 /// The default time to wait for a node's reply.
 const REPLY_WITHIN: Duration = Duration::from_secs(15);
-/// The start of a node's reply to a request that its release does not have.
-const NOT_UNDERSTOOD: &str = "the node does not understand";
 
 /// What a node must have to be asked.
 #[derive(Debug, Clone, Copy)]
@@ -126,7 +125,7 @@ impl JobDesk {
                 Some(Err(error)) if error.kind() == JobAdminErrorKind::Unavailable => {
                     return Err(refused(&error));
                 }
-                Some(Err(error)) if !error.to_string().starts_with(NOT_UNDERSTOOD) => {
+                Some(Err(error)) if !is_not_understood(&error.to_string()) => {
                     refusal = refusal.or(Some(error))
                 }
                 _ => {}

@@ -36,6 +36,14 @@ pub(super) fn job(job: &JobReport) -> String {
     let earlier = (left_out > 0).then(|| format!("({left_out} earlier steps)"));
     let steps = earlier.into_iter().chain(job.steps.iter().map(|step| one_line(step)));
     lines.extend(steps.enumerate().map(|(place, step)| (if place == 0 { "steps" } else { "" }, step)));
+    if let Some(failure) = &job.failure {
+        lines.extend(failure.step.as_ref().map(|step| ("failing at", one_line(step))));
+        lines.extend([
+            ("attempts", failure.attempts.to_string()),
+            ("last error", one_line(&failure.error)),
+            ("next at", time(failure.next_unix_ms)),
+        ]);
+    }
     lines.extend(job.result.as_ref().map(|result| ("result", result.to_string())));
     lines.iter().map(|(name, value)| format!("{name:<11}{value}")).collect::<Vec<_>>().join("\n")
 }

@@ -9,6 +9,7 @@ mod doctor;
 mod doctor_accept;
 mod erase;
 mod formats;
+mod give_up;
 mod group;
 mod history;
 mod jobs;

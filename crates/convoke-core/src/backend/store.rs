@@ -315,7 +315,7 @@ impl From<NewerFormat> for StoreError {
 impl fmt::Display for StoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.kind {
-            StoreErrorKind::Unavailable => "store unavailable",
+            StoreErrorKind::Unavailable => crate::message::error_texts::STORE_UNAVAILABLE,
             StoreErrorKind::Conflict => "another process writes the same record",
             StoreErrorKind::Refused => "store refused",
             StoreErrorKind::NewerFormat => "unsupported record",

@@ -1,6 +1,6 @@
 use serde::{Deserialize, Serialize};
 
-use crate::message::{Invalid, denied::Denied, outcome::Fault};
+use crate::message::{Invalid, denied::Denied, error_texts::UNDECODABLE, outcome::Fault};
 
 /// The error returned to the caller of a command or query.
 ///
@@ -28,7 +28,7 @@ pub enum SendError<E> {
     #[error("{0}")]
     Invalid(Invalid),
     /// The receiver could not decode the message. The handler did not run.
-    #[error("undecodable: {0}")]
+    #[error("{UNDECODABLE}: {0}")]
     Undecodable(String),
     /// The idempotency key was already used with a different payload. The handler did not run.
     #[error("the idempotency key was used with another payload")]
@@ -150,7 +150,7 @@ pub enum DeliveryError {
     #[error("{0}")]
     Invalid(Invalid),
     /// The message could not be decoded.
-    #[error("undecodable: {0}")]
+    #[error("{UNDECODABLE}: {0}")]
     Undecodable(String),
     /// The idempotency key was already used with a different payload.
     #[error("the idempotency key was used with another payload")]

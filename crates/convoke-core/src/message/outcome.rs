@@ -161,8 +161,7 @@ impl Fault {
         fault.0.poison = true;
         fault
     }
-    /// Rules out a retry if a denial caused the fault. A retry would have the same caller, and the failures of one caller would
-    /// open the circuit breaker for all.
+    /// Rules out a retry if a denial caused the fault. A retry would have the same caller.
     pub(crate) fn poisoned_if_denied(mut self) -> Self {
         let first: &(dyn std::error::Error + 'static) = self.source();
         let causes = std::iter::successors(Some(first), |&error| error.source());

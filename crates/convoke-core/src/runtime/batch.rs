@@ -122,6 +122,11 @@ impl BatchLimit {
         self.0.load(Ordering::Relaxed)
     }
 
+    /// Allows half the size of a call that was slow or failed.
+    pub(crate) fn halve(&self, events: usize) {
+        self.0.fetch_min(events.div_ceil(2), Ordering::Relaxed);
+    }
+
     /// Allows twice the size of a call that succeeded in time.
     pub(crate) fn grow(&self, events: usize) {
         self.0.fetch_max((2 * events).min(EVENTS_MAX), Ordering::Relaxed);
@@ -136,7 +141,7 @@ impl HandlerEndpoint {
         let delivered = self.run(cx.node_inner(), delivery).await;
         let is_slow = started.elapsed() >= budget.min(self.timeout / 2);
         if is_slow || matches!(delivered, Err(DeliveryError::TimedOut)) {
-            self.batch_limit.0.fetch_min(events.div_ceil(2), Ordering::Relaxed);
+            self.batch_limit.halve(events);
         } else if delivered.is_ok() {
             self.batch_limit.grow(events);
         }

@@ -1,40 +1,50 @@
-//! Holds a handler's work back while its dependency is down, or while an operator has paused it (ADR 41).
+//! Tracks whether a handler is paused or failing on this node. Only a pause holds its messages back (ADR 45).
 //!
-//! - `state` decides which message may start, from the attempts that failed and succeeded.
-//! - `failing` decides whether a message is itself the problem.
-//! - `tracked` is one message's side of both.
-//! - `problems` describes them for health.
-mod failing;
+//! - `state` has the pause, the failing messages, and the successes that count against them.
+//! - `failure_count` decides on one message's next delay and its dead letter.
+//! - `orders` selects the messages that an operator has ended.
+//! - `problems` describes the handler for health.
+mod failure_count;
+mod orders;
 mod problems;
 mod state;
-mod tracked;
 
 use std::{
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
-    time::SystemTime,
+    time::{Duration, SystemTime},
 };
 
-use tokio::time::Instant;
+use tokio::{
+    sync::{Notify, Semaphore},
+    time::Instant,
+};
 
-use crate::{base::sync::Mutex, message::error::DeliveryError};
+use crate::{
+    base::sync::Mutex,
+    message::{error::DeliveryError, error_texts::IS_PAUSED},
+    runtime::node::NodeInner,
+};
+pub(crate) use failure_count::{FailureCount, RetryRule};
+pub(crate) use orders::{MessageNames, OperatorOrder};
 pub(crate) use problems::handler_problems;
 use state::CircuitState;
-pub(crate) use state::Stage;
-pub(crate) use tracked::{TrackedMessage, Verdict};
+pub(crate) use state::{FailingMessage, FailureLine};
 
-/// The circuit breaker of one handler on one node. While all is well, a message only touches its atomics.
-#[derive(Debug, Default)]
+/// The condition of one handler on one node. While all is well, a message only touches its atomics.
+#[derive(Debug)]
 pub(crate) struct HandlerCircuit {
     is_paused: AtomicBool,
-    /// True unless every message may start immediately and none is failing.
+    /// False while `state` has nothing that concerns a message.
     is_engaged: AtomicBool,
-    /// Numbers messages and failures. It shows whether an attempt started after a failure.
-    sequence: AtomicU64,
     /// The stored messages that this node has received for the handler and not finished.
     unfinished: AtomicU64,
+    /// Retries may take half of the handler's slots, so that those which hang leave room for first attempts.
+    pub(crate) retry_slots: Semaphore,
+    /// Signals a change of the pause or the orders.
+    changed: Notify,
     state: Mutex<CircuitState>,
 }
 
@@ -51,14 +61,27 @@ pub(crate) struct CircuitStatus {
 }
 
 impl HandlerCircuit {
+    pub(crate) fn new(slots: usize) -> Self {
+        Self {
+            is_paused: false.into(),
+            is_engaged: false.into(),
+            unfinished: 0.into(),
+            retry_slots: Semaphore::new((slots / 2).clamp(1, Semaphore::MAX_PERMITS)),
+            changed: Notify::new(),
+            state: Mutex::default(),
+        }
+    }
+
     /// Pauses the handler for this reason, or resumes it. Running attempts finish.
     pub(crate) fn set_paused(&self, reason: Option<Arc<str>>) {
         self.change(|state| state.set_paused(reason));
+        self.changed.notify_waiters();
     }
 
     /// Makes stored messages wait as in a pause, while requests are still admitted.
     pub(crate) fn set_held(&self, is_held: bool) {
         self.change(|state| state.is_held = is_held);
+        self.changed.notify_waiters();
     }
 
     pub(crate) fn is_paused(&self) -> bool {
@@ -66,11 +89,12 @@ impl HandlerCircuit {
     }
 
     pub(crate) fn status(&self) -> CircuitStatus {
+        self.change(|_| {});
         let state = self.state.lock();
         CircuitStatus {
             paused: state.paused.as_ref().map(|(reason, _)| reason.clone()),
             failing_since: state.failing_since(),
-            // A leader also runs jobs that other nodes have received.
+            // Failing jobs may have gone back to their queue.
             waiting: self.unfinished.load(Ordering::Relaxed).max(state.failing.len() as u64),
             last_error: state.last_failed().map(|message| message.error.clone()),
         }
@@ -81,14 +105,38 @@ impl HandlerCircuit {
         if self.is_paused() { Err(paused(handler)) } else { Ok(()) }
     }
 
-    /// The number of further jobs that the handler can use now, or `None` if it sets no limit.
-    pub(crate) fn job_room(&self) -> Option<usize> {
-        if self.is_engaged() { self.state.lock().job_room() } else { None }
+    /// Returns `true` while stored messages must wait.
+    #[inline]
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.is_engaged() && self.state.lock().is_stopped()
     }
 
-    /// Returns `true` if a new message would have to wait for its turn.
-    pub(crate) fn has_queue(&self) -> bool {
-        self.is_engaged() && self.state.lock().has_queue()
+    /// Waits until a message that was `stored` then may start, or until the node stops.
+    pub(crate) async fn resumed(&self, node: &NodeInner, handler: &str, stored: Option<SystemTime>) {
+        self.change(|state| state.oldest_paused = state.oldest_paused.into_iter().chain(stored).min());
+        tokio::select! {
+            biased;
+            () = self.until(|| !self.is_stopped()) => {}
+            () = node.backoff_pause(handler, Duration::MAX) => {}
+        }
+    }
+
+    /// Waits for a condition that depends on the pause or the orders.
+    pub(crate) async fn until(&self, holds: impl Fn() -> bool) {
+        loop {
+            let changed = self.changed.notified(); // before the check, so that no change is missed
+            if holds() {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// Makes the circuit's clock include the time that a test skips.
+    pub(crate) fn follow_clock(&self, node: &NodeInner) {
+        if let Some(clock) = node.transport.test_clock() {
+            self.state.lock().test_clock.get_or_insert_with(|| clock.clone());
+        }
     }
 
     /// The time on a clock that stops while the handler is paused.
@@ -104,16 +152,12 @@ impl HandlerCircuit {
         self.unfinished.fetch_sub(1, Ordering::Relaxed);
     }
 
-    fn is_engaged(&self) -> bool {
+    pub(crate) fn is_engaged(&self) -> bool {
         self.is_engaged.load(Ordering::Acquire)
     }
 
-    fn next_number(&self) -> u64 {
-        self.sequence.fetch_add(1, Ordering::Relaxed) + 1
-    }
-
-    /// Changes the state, and wakes the messages that may be able to start.
-    fn change<T>(&self, change: impl FnOnce(&mut CircuitState) -> T) -> T {
+    /// Changes the state, and the flags that summarize it.
+    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut CircuitState) -> T) -> T {
         let mut state = self.state.lock();
         let changed = change(&mut state);
         state.settle();
@@ -125,12 +169,11 @@ impl HandlerCircuit {
 
 #[cold]
 fn paused(handler: &str) -> DeliveryError {
-    DeliveryError::Unavailable(format!("the handler `{handler}` is paused"))
+    DeliveryError::Unavailable(format!("the handler `{handler}{IS_PAUSED}"))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
 
     use tokio::time::advance;
 
@@ -138,25 +181,25 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_pause_stops_the_clock_of_patience_and_the_intake_of_jobs_and_requests() {
-        let (circuit, hour) = (HandlerCircuit::default(), Duration::from_hours(1));
+        let (circuit, hour) = (HandlerCircuit::new(1), Duration::from_hours(1));
         let start = circuit.clock();
         for reason in ["a migration", "a longer migration"] {
             circuit.set_paused(Some(reason.into()));
             advance(hour).await;
         }
-        assert_eq!(circuit.job_room(), Some(0));
+        assert!(circuit.is_stopped());
         assert!(matches!(circuit.admit_request("bill"), Err(DeliveryError::Unavailable(_))));
         circuit.set_paused(None);
         advance(hour).await;
-        assert_eq!((circuit.clock() - start, circuit.job_room()), (hour, None));
+        assert_eq!((circuit.clock() - start, circuit.is_stopped()), (hour, false));
     }
 
     #[test]
     fn a_held_handler_takes_requests_and_no_jobs() {
-        let circuit = HandlerCircuit::default();
+        let circuit = HandlerCircuit::new(1);
         circuit.set_held(true);
-        assert_eq!((circuit.job_room(), circuit.admit_request("bill").is_ok()), (Some(0), true));
+        assert_eq!((circuit.is_stopped(), circuit.admit_request("bill").is_ok()), (true, true));
         circuit.set_held(false);
-        assert_eq!(circuit.job_room(), None);
+        assert!(!circuit.is_stopped());
     }
 }

@@ -5,9 +5,11 @@
 //! 2. `ConsumerHandlers::handle_in_turn` waits for that turn, and starts each handler.
 //! 3. `ConsumerHandlers::run` picks how the run is recorded: in the checkpoint (`node_run`), under a claim (`claimed_run`),
 //!    or not at all.
-//! 4. `RetryLoop` runs the handler whenever its circuit allows. If the retries are exhausted, `DeadLetterWriter` stores the message.
+//! 4. `RetryLoop` runs the handler unless it is paused. After a failure, a job goes back to its queue, and an event
+//!    waits in `backoff` and returns to step 3. If the retries are exhausted, `DeadLetterWriter` stores the message.
 //!
 //! `ConsumerHandlers::new` turns the kind of subscription into a `Tracking` and a `Policy`. Later steps see only those.
+mod backoff;
 mod batch_lanes;
 mod checkpoint;
 mod claimed_run;
@@ -21,6 +23,7 @@ mod node_run;
 mod parking;
 mod policy;
 mod republished;
+mod reruns;
 mod retry;
 mod service;
 mod survival;
@@ -113,9 +116,7 @@ impl ConsumerHandlers {
         let table_retention = node.table_retention();
         let counts_job_crashes = policy.is_job && table_retention.is_some();
         let policy = Policy { counts_job_crashes, table_retention, ..policy };
-        if policy.is_job {
-            handlers.values().flatten().for_each(limited_jobs::count_waiting);
-        } else {
+        if !policy.is_job {
             StreamGaps::register(&node.identity.node, &subscription);
         }
         let lanes = EventLanes::new(&node, &subscription, &handlers);
@@ -160,7 +161,7 @@ impl ConsumerHandlers {
                 .read(&incoming.payload, &self.node.config.limits)
                 .map_err(|error| DeliveryError::Undecodable(error.to_string()))?;
             let (server, arrived, shared) = (server.clone(), arrived.clone(), servers.len() > 1);
-            works.push(HandlerWork { server, body, arrived, shared });
+            works.push(HandlerWork::new(server, body, arrived, shared));
         }
         let key = works.first().and_then(|work| self.ordering_key(work));
         Ok(EnteredMessage { works, ticket: self.order.enter(key) })
@@ -189,7 +190,7 @@ impl ConsumerHandlers {
             Err(failed) => return Box::pin(self.skip_unreadable(arrived, failed)).await,
         };
         let _unfinished = UnfinishedWork::count(&works);
-        let limits = works.first().and_then(limited_jobs::limits_of);
+        let limits = works.first().filter(|_| self.policy.is_job).and_then(limited_jobs::limits_of);
         if limits.is_none() {
             self.lanes.turn(&mut ticket, &arrived.incoming).await;
         }
@@ -271,8 +272,13 @@ impl ConsumerHandlers {
         }
     }
 
-    /// Runs one handler to its end, and records that. Paths with a claim are boxed, so that this future stays small.
-    async fn run(&self, work: &HandlerWork) -> WorkDone {
+    /// Runs one handler to its end, and records that.
+    fn run(&self, work: &HandlerWork) -> impl Future<Output = WorkDone> {
+        backoff::until_ended(self, work, || self.run_in_slot(work))
+    }
+
+    /// Runs one handler until it ends or backs off. Paths with a claim are boxed, so that this future stays small.
+    async fn run_in_slot(&self, work: &HandlerWork) -> WorkDone {
         match &self.tracking {
             Tracking::Node(checkpoint) if republished::is_possible(work) => {
                 Box::pin(republished::run_on_node(self, checkpoint, work)).await

@@ -44,7 +44,7 @@ use crate::{
     },
     runtime::{
         batch::BatchLimit,
-        circuit::HandlerCircuit,
+        circuit::{HandlerCircuit, RetryRule},
         context::{MistakeLines, RunDeadline},
         limits::SharedLimits,
         metrics::{HandlerMetrics, NotAdmitted},
@@ -152,6 +152,7 @@ pub(crate) struct HandlerEndpoint {
     pub(crate) counters: HandlerCounters,
     pub(crate) gate: AdmissionGate,
     pub(crate) circuit: HandlerCircuit,
+    pub(crate) retries: RetryRule,
     pub(crate) batch_limit: BatchLimit,
     /// True while the node is unready, and leaves this handler's messages to other nodes.
     pub(crate) yields: AtomicBool,
@@ -203,7 +204,8 @@ impl HandlerEndpoint {
             counters: HandlerCounters::default(),
             metrics: HandlerMetrics::new(node, info.name, &info.title),
             gate: AdmissionGate::new(concurrency, config.queue_max),
-            circuit: HandlerCircuit::default(),
+            circuit: HandlerCircuit::new(concurrency.min(config.in_flight_max)),
+            retries: RetryRule::of(&info.options, config),
             batch_limit: BatchLimit::new(),
             yields: AtomicBool::new(false),
             yields_jobs: AtomicBool::new(false),

@@ -47,7 +47,7 @@ pub(crate) struct SharedLimits {
     rate: Option<Rate>,
     exclusive: Option<&'static str>,
     tenants: TenantLanes,
-    /// The handler's jobs that wait behind their key or tenant. Empty if nothing separates its jobs.
+    /// Counts the messages that wait behind their key or tenant. Empty if nothing separates them.
     pub(crate) waiting: OnceLock<Arc<WaitingEvents>>,
     schedule: Option<Occurrences>,
     /// When this node last started a run of the schedule.
@@ -159,9 +159,7 @@ impl SharedLimits {
         let next = self.schedule.as_ref().zip(due).and_then(|(schedule, due)| schedule.next_after(due));
         let (now, mut last_run) = (delivery.cx.node_inner().transport.timestamp(), self.last_tick_run.lock());
         let is_replaced = next.is_some_and(|next| next <= now && (asked < next || *last_run > due));
-        // An open circuit gets no later tick, and needs this one for its trials.
-        let is_trial = delivery.cx.endpoint().circuit.job_room().is_some();
-        let may_run = !is_replaced || is_trial || delivery.cx.is_replayed();
+        let may_run = !is_replaced || delivery.cx.is_replayed();
         if may_run {
             *last_run = Some(now);
         }

@@ -16,6 +16,7 @@ pub use crate::backend::report::{
     Backlog, Backlogs, DurationCounts, HandlerReport, MessageChain, MessageRun, NodeAnswer, NodeInspector,
     NodeProblem, NodeQuestion, NodeReport, ProblemKind, RunOutcome,
 };
+pub use crate::workflow::FailedAttempt;
 #[doc(hidden)]
 pub use admin::JobMailbox;
 pub use admin::{

@@ -171,9 +171,9 @@ impl TickSender {
         Ok(())
     }
 
-    /// Returns `true` while the handler is paused or its circuit is open. Ticks would pile up, so their times count as missed.
+    /// Returns `true` while the handler is paused. Ticks would pile up, so their times count as missed.
     fn is_held(&self) -> bool {
-        self.node.endpoints.get(self.handler.name).is_some_and(|handler| handler.circuit.job_room().is_some())
+        self.node.endpoints.get(self.handler.name).is_some_and(|handler| handler.circuit.is_stopped())
     }
 
     /// Waits until a time has come. `false`: it has not come within a day, the node stops, or the clock was set back to

@@ -9,11 +9,11 @@ use super::{
 };
 use crate::{
     BoxFuture,
-    backend::store::StoreError,
     message::{
         Command, Idempotent,
         codec::{canonical, field_fingerprints},
         error::SendError,
+        error_texts::is_store_unavailable,
         outcome::Fault,
     },
     runtime::context::Context,
@@ -84,7 +84,7 @@ async fn call<C: Command>(
         Err(error) => {
             let has_failed = match &error {
                 // A reply has only the text of a fault, which says whether the handler lost its store.
-                SendError::Faulted(text) => !text.starts_with(&StoreError::unavailable("").to_string()),
+                SendError::Faulted(text) => !is_store_unavailable(text),
                 error => matches!(error, SendError::Invalid(_) | SendError::Undecodable(_)),
             };
             let fault = NoAnswer { step: name.to_owned(), source: error.to_string().into() };

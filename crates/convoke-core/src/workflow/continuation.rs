@@ -17,13 +17,13 @@ use crate::{
 pub(super) const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The ID and the fingerprint of the original command.
-const FIRST_RUN: &str = "convoke-first-run";
+pub(super) const FIRST_RUN: &str = "convoke-first-run";
 /// Names the wait whose timeout has passed. An awaited event may still be in the stream, unhandled.
 pub(super) const TIME_IS_UP: &str = "convoke-time-is-up";
 /// Names the wait for which no event was stored in time.
 pub(super) const NO_EVENT_CAME: &str = "convoke-no-event-came";
 /// When the job first found a dependency unavailable or postponed itself and, after a space, when this copy is due. Both
-/// are in Unix milliseconds.
+/// are in Unix milliseconds. The copy of a failed job has a third word, which earlier releases ignore.
 pub(super) const UNAVAILABLE_SINCE: &str = "convoke-unavailable-since";
 
 /// Returns the message ID and the fingerprint under which a message is claimed.

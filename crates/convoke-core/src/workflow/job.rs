@@ -5,6 +5,7 @@ mod error;
 pub(super) mod finished;
 mod keyed;
 pub(super) mod record;
+mod retry;
 mod state;
 
 use std::{
@@ -34,6 +35,8 @@ pub(crate) use dead::{DeadStage, note_dead_letter};
 pub use error::{JobError, JobErrorKind};
 pub(crate) use keyed::KeyUse;
 use record::JobRecord;
+pub use retry::FailedAttempt;
+pub(crate) use retry::RetryCopy;
 pub use state::{JobState, JobStep, JobWait};
 
 /// The longest wire name that is looked up.
@@ -181,6 +184,15 @@ impl UntypedJob {
                 sleep(UNCHECKED_MAX).await;
             }
             self.wake(message_id, &record.value).await
+        })
+        .await
+    }
+
+    /// Returns the latest failed attempt of a job that is running or waiting for a retry.
+    pub(crate) async fn failure(&self) -> Result<Option<FailedAttempt>, JobError> {
+        self.in_time(async {
+            let Some(message_id) = self.unfinished().await? else { return Ok(None) };
+            Ok(self.record(message_id).await?.value.failure)
         })
         .await
     }

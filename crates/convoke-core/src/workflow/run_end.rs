@@ -4,6 +4,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 use futures_util::future::{join, join_all, try_join_all};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
+use uuid::Uuid;
 
 use super::{
     awaited_handlers::WaitOver,
@@ -25,6 +26,7 @@ use crate::{
     message::{
         envelope::Envelope,
         error::{DeliveryError, joined},
+        error_texts::is_paused,
         outcome::Fault,
     },
     runtime::{
@@ -42,8 +44,6 @@ const UNAVAILABLE_DELAY: [Duration; 2] = [Duration::from_secs(1), Duration::from
 const UNAVAILABLE_DIVISOR: u32 = 8;
 /// The longest postponement for which a command keeps its in-flight slot.
 const IN_PLACE_MAX: Duration = Duration::from_secs(10);
-/// The end of the error with which a paused handler rejects a command. On the wire, it is like any other `Unavailable`.
-const CALLEE_IS_PAUSED: &str = "` is paused";
 
 /// What follows a run that returned an error.
 pub(crate) enum FailedRun {
@@ -62,22 +62,26 @@ pub(crate) enum FailedRun {
 pub(crate) struct EndedSteps {
     scopes: Vec<String>,
     unanswered: Vec<WaitTarget>,
-    /// True if a continuation may still be delivered.
-    was_suspended: bool,
+    /// Covers the continuations that may still be delivered.
+    retention: Duration,
     finished: Option<Box<FinishedWorkflow>>,
 }
 
 /// Why a workflow was not suspended.
-enum NotSuspended {
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NotSuspended {
+    #[error("{0}")]
     Fault(Fault),
+    #[error("{0}")]
     Store(StoreError),
+    #[error("{0}")]
     Broker(TransportError),
 }
 
 impl EndedSteps {
     /// How long the outcome must be kept at least.
     pub(crate) fn retention(&self) -> Duration {
-        if self.was_suspended { WAITED_RETENTION } else { Duration::ZERO }
+        self.retention
     }
 
     /// Removes the records, and keeps a job's steps for its history. What cannot be removed now expires later.
@@ -101,8 +105,9 @@ impl Context {
         let has_waited = steps.with_stored(StepsRecord::has_waited);
         let unanswered: Vec<_> =
             steps.trail.lock().unanswered_waits().into_iter().map(|(wait, _)| wait).collect();
-        let was_suspended =
-            is_job && (self.is_continued() || has_waited == Some(true) || !unanswered.is_empty());
+        // The key of a job that was only retried must become free after `retention`.
+        let is_resumed = self.is_continued() && self.retried_id().is_none();
+        let was_suspended = is_job && (is_resumed || has_waited == Some(true) || !unanswered.is_empty());
         let mut scopes = Vec::new();
         if has_waited.is_some() || was_suspended {
             scopes.push(self.steps_scope());
@@ -117,7 +122,9 @@ impl Context {
             .then(|| steps.with_stored(|record| FinishedWorkflow::of(self, record))?)
             .flatten()
             .map(Box::new);
-        (!scopes.is_empty()).then_some(EndedSteps { scopes, unanswered, was_suspended, finished })
+        let retention =
+            if was_suspended { WAITED_RETENTION } else { self.retention_for_retry().unwrap_or_default() };
+        (!scopes.is_empty()).then_some(EndedSteps { scopes, unanswered, retention, finished })
     }
 
     /// Decides what follows a run of a stored message that returned `error`, and stores what that needs.
@@ -150,8 +157,7 @@ impl Context {
         let error = match suspended {
             Ok(next) => return next,
             Err(NotSuspended::Fault(fault)) => return FailedRun::Failed(DeliveryError::Faulted(fault)),
-            Err(NotSuspended::Store(error)) => error.to_string(),
-            Err(NotSuspended::Broker(error)) => error.to_string(),
+            Err(error) => error.to_string(),
         };
         self.log(|| warn!(error, "failed to suspend a command; retrying"));
         self.node_inner().pause(AWAY_PAUSE).await;
@@ -275,7 +281,7 @@ impl Context {
     /// Stores a delayed continuation of a workflow whose dependency is unavailable. A requeued message would reach the
     /// broker's delivery limit long before the workflow's patience ends.
     async fn postpone(&self, error: &str, in_place: Duration) -> Result<FailedRun, NotSuspended> {
-        if error.ends_with(CALLEE_IS_PAUSED) {
+        if is_paused(error) {
             self.log(|| debug!(error, "a workflow is waiting for a paused handler"));
             return self.continue_after(UNAVAILABLE_DELAY[1], clock::now_ms()).await;
         }
@@ -317,7 +323,7 @@ impl Context {
 
     /// Since when the job has made no progress, in Unix milliseconds, and for how long. The time for which it was due and not
     /// tried, as in a pause, does not count.
-    fn stalled(&self, in_place: Duration) -> (u64, Duration) {
+    pub(super) fn stalled(&self, in_place: Duration) -> (u64, Duration) {
         let now = clock::now_ms();
         let progress = self.steps().with_stored(|record| record.history().last().and_then(|(_, at)| *at));
         let tried = in_place + self.endpoint().timeout.saturating_sub(self.remaining());
@@ -331,11 +337,30 @@ impl Context {
     }
 
     async fn continue_after(&self, delay: Duration, stalled_since: u64) -> Result<FailedRun, NotSuspended> {
+        self.store_copy(delay, stalled_since, None).await
+    }
+
+    /// Stores a delayed continuation. For a `retry`, pass what the copy carries.
+    pub(super) async fn store_copy(
+        &self,
+        delay: Duration,
+        stalled_since: u64,
+        retry: Option<&str>,
+    ) -> Result<FailedRun, NotSuspended> {
         let node = self.node_inner();
         // A redelivery of this message derives the same ID, so it does not start a second series of retries.
         let cause = self.envelope().map_or_else(|| self.id(), Envelope::id);
-        let id = derived_id(cause, &node.identity.service, "convoke unavailable", 0);
-        let times = format!("{stalled_since} {}", clock::now_ms().saturating_add(millis(delay)));
+        let mut times = format!("{stalled_since} {}", clock::now_ms().saturating_add(millis(delay)));
+        let mut id = derived_id(cause, &node.identity.service, "convoke unavailable", 0);
+        if let Some(carried) = retry {
+            times = format!("{times} {carried}");
+            // A replay has the ID of the original, whose copy the broker may still remember.
+            id = if self.is_replayed() {
+                Uuid::now_v7()
+            } else {
+                derived_id(cause, &node.identity.service, "convoke retry", 0)
+            };
+        }
         let command = self.continuation(id, Some((UNAVAILABLE_SINCE, &times)));
         enqueue(node, command.map_err(NotSuspended::Fault)?, Some(delay))
             .await

@@ -71,7 +71,9 @@ impl Transport {
             Some(due) => {
                 wire::insert(&mut headers, SCHEDULE, &format!("@at {}", rfc3339(due)?));
                 wire::insert(&mut headers, SCHEDULE_TARGET, &at(StreamSource::Due)?);
-                (names.schedule(id), Some(self.room_for(payload.len(), deadline).await?))
+                // Retries may fill half of the stream, so that they leave room for other delayed commands.
+                let parts = if message.envelope.is_retry() { 2 } else { 1 };
+                (names.schedule(id), Some(self.room_for(payload.len(), parts, deadline).await?))
             }
         };
         let mut has_copy = false;
@@ -180,10 +182,11 @@ impl Transport {
         Ok(is_removed)
     }
 
-    /// The server has no limit that would refuse a schedule, so we count first.
+    /// The server has no limit that would refuse a schedule, so we count first. Each limit is divided by `parts`.
     async fn room_for(
         &self,
         bytes: usize,
+        parts: u64,
         deadline: Instant,
     ) -> Result<UnconfirmedBytes<'_>, TransportError> {
         #[derive(Deserialize)]
@@ -212,17 +215,19 @@ impl Transport {
             error => unavailable(error.to_string()),
         })?;
         // A stream with a size discards its oldest commands when it is full. The other half is for other nodes' commands.
-        let may_discard =
-            config["max_bytes"].as_u64().is_some_and(|size| size > 0 && state.bytes + unconfirmed > size / 2);
+        let may_discard = config["max_bytes"]
+            .as_u64()
+            .is_some_and(|size| size > 0 && state.bytes + unconfirmed > size / 2 / parts);
         // Each delayed command has its own subject. Due commands share a few, so their backlog takes little of `scheduled_max`.
         let due = state.messages.saturating_sub(state.num_subjects);
-        if state.num_subjects >= jobs.scheduled_max
-            || due >= jobs.waiting_max
-            || state.bytes >= self.config.jobs_size()
+        if state.num_subjects >= jobs.scheduled_max / parts
+            || due >= jobs.waiting_max / parts
+            || state.bytes >= self.config.jobs_size() / parts
             || may_discard
         {
+            let how = if parts > 1 { "too full for retries" } else { "full" };
             let full = format!(
-                "{} commands are delayed or waiting for a node, with {} bytes: {name} is full. Raise `scheduled_max`, \
+                "{} commands are delayed or waiting for a node, with {} bytes: {name} is {how}. Raise `scheduled_max`, \
                  `waiting_max` or `stream_bytes_max` of `jobs`",
                 state.messages, state.bytes
             );

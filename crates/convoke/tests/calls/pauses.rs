@@ -256,7 +256,7 @@ async fn collect(tick: Tick, State(is_down): State<IsDown>, State(mails): State<
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_times_of_a_schedule_are_missed_during_a_pause_or_an_outage() {
+async fn the_times_of_a_schedule_are_missed_during_a_pause_and_retried_after_an_outage() {
     for is_outage in [false, true] {
         let (mails, is_down) = (Mails::default(), IsDown(Arc::new(is_outage.into())));
         let app = App::new("post").edition(2027).state(mails.clone()).state(is_down.clone());
@@ -267,9 +267,13 @@ async fn the_times_of_a_schedule_are_missed_during_a_pause_or_an_outage() {
         sleep(Duration::from_mins(30)).await;
         is_down.0.store(false, SeqCst);
         post.pauses().resume("collect").await.unwrap();
-        sleep(Duration::from_mins(2)).await;
+        sleep(Duration::from_mins(5)).await;
         let missed = mails.sent();
-        assert!(missed.len() <= 10 && missed.iter().any(|missed| *missed >= 20), "{missed:?}");
+        if is_outage {
+            assert!(missed.len() >= 34 && missed.iter().all(|missed| *missed == 0), "{missed:?}");
+        } else {
+            assert!(missed.len() <= 10 && missed.iter().any(|missed| *missed >= 20), "{missed:?}");
+        }
     }
 }
 

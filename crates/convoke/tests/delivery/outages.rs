@@ -1,8 +1,11 @@
 //! In edition 2027, a handler waits for an outage to end, and dead-letters only the messages that are the problem.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[cfg(all(feature = "nats", feature = "postgres", feature = "redis", feature = "sqlite"))]
+mod bursts;
 mod evidence;
 mod interruptions;
+mod isolation;
 #[cfg(feature = "nats")]
 mod on_nats;
 
@@ -144,7 +147,7 @@ async fn problems(node: &Node) -> (Vec<&'static str>, String) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_makes_no_dead_letter_and_gets_one_call_a_second_and_keeps_each_key_in_order() {
+async fn an_outage_makes_no_dead_letter_and_keeps_each_key_in_order() {
     let kinds: [fn(App) -> App; 3] =
         [|app| app.function(on_node), |app| app.function(in_group), |app| app.function(in_view)];
     for kind in kinds {
@@ -154,14 +157,14 @@ async fn an_outage_makes_no_dead_letter_and_gets_one_call_a_second_and_keeps_eac
         publish(&node, 0..40, 2).await;
         sleep(20 * MINUTE).await;
         let calls = provider.state().calls.len();
-        assert!((25..=20 * 60 + 45).contains(&calls), "{calls} calls");
+        assert!((25..=40 * 50).contains(&calls), "{calls} calls");
         let (codes, text) = problems(&node).await;
         assert_eq!(codes, ["handler_failing"]);
         assert!(text.contains("waiting on this node: 80") && text.ends_with("the provider failed"), "{text}");
         assert!(node.health().await.is_ready());
 
         provider.state().is_down = false;
-        sleep(MINUTE).await;
+        sleep(3 * MINUTE).await;
         let mut accepted = provider.state().accepted.clone();
         accepted.sort_by_key(|(key, _)| *key);
         assert_eq!(accepted, (0..40).flat_map(|key| [(key, 1), (key, 2)]).collect::<Vec<_>>());
@@ -176,26 +179,11 @@ async fn jobs_that_time_out_wait_for_the_outage_to_end() {
     let node = app(&provider).function(job).start().await.unwrap();
     enqueue(&node, 0..10).await;
     sleep(30 * MINUTE).await;
-    assert!(provider.state().calls.len() <= 10 + 30 * 12, "a trial starts every five seconds");
+    assert!(provider.state().calls.len() <= 10 * 30);
     assert_eq!(problems(&node).await.0, ["handler_failing"]);
     provider.state().is_down = false;
-    sleep(MINUTE + 10 * SECOND).await; // a timeout and a backoff
+    sleep(5 * MINUTE).await; // a timeout and a backoff
     assert_eq!((provider.accepted(), dead_letters(&node).await), (10, 0));
-}
-
-#[tokio::test(start_paused = true)]
-async fn concurrency_doubles_after_an_outage() {
-    let provider = Provider::down();
-    provider.state().latency = SECOND / 10;
-    let node = app(&provider).function(on_node).start().await.unwrap();
-    publish(&node, 0..200, 1).await;
-    sleep(10 * SECOND + SECOND / 2).await;
-    provider.state().calls.clear();
-    provider.state().is_down = false;
-    sleep(MINUTE).await;
-    let rounds: Vec<_> = provider.state().calls.chunk_by(|a, b| a == b).map(<[_]>::len).collect();
-    assert_eq!(rounds[..5], [1, 2, 4, 8, 16]);
-    assert_eq!(provider.accepted(), 200);
 }
 
 #[tokio::test(start_paused = true)]
@@ -207,7 +195,7 @@ async fn a_bad_message_waits_on_a_quiet_handler_and_is_dead_lettered_once_others
         publish(&node, [0, BAD], 1).await;
         sleep(30 * MINUTE).await;
         assert_eq!(dead_letters(&node).await, 0);
-        for key in 1..=11 {
+        for key in 1..=14 {
             publish(&node, [key], 1).await;
             sleep(SECOND / 10).await;
             assert_eq!(provider.accepted(), key as usize + 1, "a new message does not wait");
@@ -239,7 +227,7 @@ async fn bad_messages_that_take_all_places_do_not_stop_the_handler_for_good() {
         publish(&node, (key < 10).then_some(BAD + key).into_iter().chain([key]), 1).await;
         sleep(SECOND / 20).await;
     }
-    sleep(11 * MINUTE).await;
+    sleep(SECOND).await;
     assert_eq!(provider.accepted(), 100);
 }
 
@@ -256,7 +244,7 @@ async fn workflows_that_finish_other_steps_or_replay_the_failing_one_do_not_hide
     }
     assert_eq!(problems(&node).await.0, ["handler_failing"]);
     provider.state().is_down = false;
-    sleep(MINUTE).await;
+    sleep(3 * MINUTE).await;
     assert_eq!((provider.accepted(), dead_letters(&node).await), (80, 0));
 }
 

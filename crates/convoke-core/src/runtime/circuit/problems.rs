@@ -52,8 +52,7 @@ fn expiry(
             .transport
             .event_retention()
             .filter(|_| is_held && endpoint.info.kind == MessageKind::Event)?;
-        let waiters = state.waiters.iter().map(|waiter| waiter.stored);
-        let oldest = waiters.chain(failing().map(|message| message.stored)).flatten().min()?;
+        let oldest = failing().filter_map(|message| message.stored).chain(state.oldest_paused).min()?;
         let left = second_half(kept, oldest.elapsed().ok()?)?;
         Some(format!(
             "its waiting events start to expire from the stream in {left:#}; raise `nats.events.max_age`"
@@ -61,7 +60,7 @@ fn expiry(
     };
     let in_patience = || {
         status.failing_since?;
-        let left = second_half(patience, state.clock() - failing().map(|message| message.since).min()?)?;
+        let left = second_half(patience, failing().map(|message| message.failing_for).max()?)?;
         Some(format!(
             "its failing messages start to become dead letters in {left:#}, when they reach `patience`"
         ))

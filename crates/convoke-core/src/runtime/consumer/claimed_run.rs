@@ -2,7 +2,10 @@
 mod batched;
 
 use std::{
-    sync::{Arc, atomic::Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -11,16 +14,14 @@ use futures_util::future::Either;
 use tracing::warn;
 
 use super::{
-    ConsumerHandlers, HandlerWork, NodeCheckpoint, RecordedIn, WorkDone,
-    retry::{Reruns, RunsEnded},
+    ConsumerHandlers, HandlerWork, NodeCheckpoint, RecordedIn, WorkDone, limited_jobs,
+    retry::RunsEnded,
     survival::{has_survived, note_survived},
 };
 use crate::{
     backend::store::{ClaimKey, StoredOutcome},
-    base::sync::Mutex,
     message::outcome::Fault,
     runtime::{
-        circuit::{Stage, TrackedMessage},
         claim::{ClaimEnd, ClaimedMessage, LostLeases, OwnedClaim, Waiter},
         outbox::CommitError,
         staging::StagedMessages,
@@ -42,13 +43,23 @@ struct ClaimedRun<'a> {
     work: &'a HandlerWork,
     /// A group's claims also count crashes.
     in_group: bool,
-    /// The runs under a lost lease, which the next claim continues.
-    interrupted: Mutex<Option<Box<Reruns<'a>>>>,
+    /// True once the retry loop has begun, so that a lost lease does not look like a crash.
+    has_begun: AtomicBool,
 }
 
 /// Runs a group's handler. It completes once per event, over all nodes of the group.
 pub(super) async fn run_in_group(consumer: &ConsumerHandlers, group: &str, work: &HandlerWork) -> WorkDone {
-    let Some(_slot) = consumer.lanes.slot(work).await else { return WorkDone::Stopping };
+    // With a rate per tenant, each tenant has its own slots, so that its backlog holds none that others need.
+    let lane =
+        limited_jobs::limits_of(work).map(|limits| (limits, limits.lane(&consumer.node, work.tenant())));
+    let (_place, _slot);
+    if let Some((limits, lane)) = &lane {
+        let cause = || lane.cause(work.title());
+        _place = Box::pin(limits.wait_in_line(&work.arrived.incoming, cause, lane.places.acquire())).await;
+    } else {
+        let Some(slot) = consumer.lanes.slot(work).await else { return WorkDone::Stopping };
+        _slot = slot;
+    }
     let identity = &consumer.node.identity;
     let key = ClaimKey {
         scope: format!("{}:{}:{group}:{}", identity.namespace, identity.service, work.title()),
@@ -107,13 +118,13 @@ pub(super) async fn run_replay(
 
 impl<'a> ClaimedRun<'a> {
     fn new(consumer: &'a ConsumerHandlers, work: &'a HandlerWork, in_group: bool) -> Self {
-        Self { consumer, work, in_group, interrupted: Mutex::new(None) }
+        Self { consumer, work, in_group, has_begun: false.into() }
     }
 
     async fn run(&self, key: ClaimKey, fingerprint: u128) -> WorkDone {
         let (dead_letters, work) = (&self.consumer.dead_letters, self.work);
         let incoming = &*work.arrived.incoming;
-        if !TrackedMessage::new(&work.server, incoming).turn(Stage::Claim).await {
+        if !work.may_start().await {
             return WorkDone::Stopping;
         }
         let (message_id, fingerprint) = workflow::first_run(&incoming.envelope, fingerprint);
@@ -132,6 +143,10 @@ impl<'a> ClaimedRun<'a> {
             false => Either::Right(self.run_claimed(claim)),
         };
         match message.run(attempt).await {
+            ClaimEnd::Ran(done @ WorkDone::BacksOff(_)) if work.endpoint().info.takes_batches => {
+                self.consumer.batches.retry_lane(work);
+                done
+            }
             ClaimEnd::Ran(done) => done,
             ClaimEnd::Done(_) => {
                 work.count_repeat();
@@ -158,14 +173,14 @@ impl<'a> ClaimedRun<'a> {
         let (ConsumerHandlers { node, policy, retries, dead_letters, .. }, work) = (self.consumer, self.work);
         let (arrived, handler) = (&work.arrived, work.title());
         if claim.follows_conflict {
-            Box::pin(note_survived(work, &claim)).await;
+            Box::pin(note_survived(policy, work, &claim)).await;
         }
         // The broker counts other messages' deliveries. In a group, its count restarts whenever a partition changes its reader.
         let claims_max = CLAIMS_MAX.saturating_mul(arrived.replays().saturating_add(1));
-        let interrupted = self.interrupted.lock().take();
-        let is_suspect = claim.attempt > claims_max
-            && interrupted.is_none()
-            && (self.in_group || policy.counts_job_crashes);
+        let has_run_here =
+            self.has_begun.load(Ordering::Relaxed) || work.rerun(|reruns| reruns.stalled_since.is_some());
+        let is_suspect =
+            claim.attempt > claims_max && !has_run_here && (self.in_group || policy.counts_job_crashes);
         let ended = if is_suspect && !claim.guard(Box::pin(has_survived(node, &claim))).await? {
             let error = format!(
                 "it was started {} times and never finished: each node that took it crashed, hung or was restarted",
@@ -173,15 +188,15 @@ impl<'a> ClaimedRun<'a> {
             );
             RunsEnded::GaveUp { fault: Fault::new(error), attempts: 0 }
         } else {
-            let mut reruns = interrupted.map_or_else(|| Reruns::new(work), |reruns| *reruns);
-            let ended = claim.guard(retries.resume(work, RecordedIn::Claim(&claim), &mut reruns)).await;
+            self.has_begun.store(true, Ordering::Relaxed);
+            let ended = claim.guard(retries.run(work, RecordedIn::Claim(&claim))).await;
             // An answer may still hold SQLite's only writer.
             if ended.as_ref().is_ok_and(|ended| !matches!(ended, RunsEnded::Answered(..)))
                 && policy.counts_job_crashes
             {
                 Box::pin(note_survived(policy, work, &claim)).await;
             }
-            ended.inspect_err(|_| *self.interrupted.lock() = Some(reruns.interrupt()))?
+            ended?
         };
         // A dead letter is not an outcome: its replay runs under the same key.
         let done = match ended {
@@ -206,6 +221,10 @@ impl<'a> ClaimedRun<'a> {
                     return Ok(done);
                 }
             },
+            RunsEnded::BacksOff(delay) => {
+                claim.release_remembering(WAITED_RETENTION).await;
+                return Ok(WorkDone::BacksOff(delay));
+            }
             RunsEnded::Waits => {
                 claim.release_remembering(WAITED_RETENTION).await;
                 return Ok(WorkDone::Handled);

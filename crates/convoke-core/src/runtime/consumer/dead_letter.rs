@@ -17,7 +17,7 @@ use crate::{
         node::NodeInner,
         shared::{AWAY_PAUSE, Unanswered},
     },
-    workflow::{DeadStage, note_dead_letter},
+    workflow::{DeadStage, RetryCopy, note_dead_letter},
 };
 
 const STORE: &str = "store a dead letter";
@@ -36,6 +36,7 @@ impl DeadLetterWriter {
     pub(super) async fn conclude(&self, ended: RunsEnded, work: &HandlerWork) -> WorkDone {
         match ended {
             RunsEnded::Stopping => WorkDone::Stopping,
+            RunsEnded::BacksOff(delay) => WorkDone::BacksOff(delay),
             RunsEnded::GaveUp { fault, attempts } if self.policy.on_give_up == GiveUp::DeadLetter => {
                 let (arrived, errors) = (&work.arrived, fault.chain());
                 Box::pin(self.store(DeadStage::Claimed, arrived, work.title(), errors, attempts)).await
@@ -127,7 +128,7 @@ impl DeadLetterWriter {
         attempts: u32,
     ) -> DeadLetter {
         DeadLetter {
-            message: (*arrived.incoming).clone(),
+            message: RetryCopy::undo(&arrived.incoming).unwrap_or_else(|| (*arrived.incoming).clone()),
             handler: handler.to_owned(),
             node: self.node.identity.node.clone(),
             subscription: self.subscription.clone(),

@@ -9,7 +9,7 @@ use std::{
 use tokio::sync::SemaphorePermit;
 
 use self::slots::{HandlerSlots, SlotPools};
-use super::{HandlerWork, key_order::KeyTicket};
+use super::{HandlerWork, key_order::KeyTicket, limited_jobs::count_waiting};
 use crate::{
     backend::transport::{InFlightWindow, Incoming, Subscription},
     runtime::{
@@ -26,6 +26,8 @@ const PREFIX_BYTES: usize = 2;
 pub(super) struct EventLanes {
     /// `None` for views, whose events cannot pass each other, and for enqueued commands, which have a queue per type.
     waiting: Option<Arc<WaitingEvents>>,
+    /// The waiting jobs, by wire name.
+    jobs: HashMap<&'static str, Arc<WaitingEvents>>,
     /// By the handler's place on the node.
     handlers: BTreeMap<usize, HandlerLane>,
     /// True if another handler could use the events behind those that wait for a slot.
@@ -51,7 +53,11 @@ impl EventLanes {
         subscription: &Subscription,
         handlers: &HashMap<&'static str, Vec<EndpointServer>>,
     ) -> Self {
-        if matches!(subscription, Subscription::View | Subscription::Jobs) {
+        if *subscription == Subscription::Jobs {
+            let jobs = handlers.iter().filter_map(|(name, all)| Some((*name, count_waiting(all.first()?)?)));
+            return Self { jobs: jobs.collect(), ..Self::default() };
+        }
+        if *subscription == Subscription::View {
             return Self::default();
         }
         let compete = node.config.in_flight_max > 1 && handlers.values().flatten().count() > 1;
@@ -65,12 +71,36 @@ impl EventLanes {
                 lanes.insert(server.endpoint.place, HandlerLane { slots, title, siblings_bytes });
             }
         }
-        let waiting = Some(node.backlogs.add(subscription, &node.config, compete));
-        Self { waiting, handlers: lanes, compete, has_checkpoint: *subscription == Subscription::Node }
+        let waiting = node.backlogs.add(subscription, &node.config, compete);
+        let limits = handlers.values().flatten().filter_map(|server| server.endpoint.limits());
+        for limits in limits.filter(|limits| limits.has_tenant_rate()) {
+            limits.waiting.get_or_init(|| waiting.clone());
+        }
+        Self {
+            waiting: Some(waiting),
+            jobs: HashMap::new(),
+            handlers: lanes,
+            compete,
+            has_checkpoint: *subscription == Subscription::Node,
+        }
     }
 
     pub(super) fn window(&self) -> Option<InFlightWindow> {
         self.waiting.as_deref().map(WaitingEvents::window)
+    }
+
+    pub(super) fn job_window(&self, name: &str) -> Option<InFlightWindow> {
+        Some(self.jobs.get(name)?.window())
+    }
+
+    /// Lets the transport read past a message until its retry is `due`.
+    pub(super) async fn wait_for_retry<T>(&self, work: &HandlerWork, due: impl Future<Output = T>) -> T {
+        let incoming = &*work.arrived.incoming;
+        let waiting = self.waiting.as_ref().or_else(|| self.jobs.get(&*incoming.name));
+        let Some(waiting) = waiting.filter(|_| work.arrived.replay.is_none()) else { return due.await };
+        let siblings_bytes = self.handlers.get(&work.endpoint().place).map_or(0, |lane| lane.siblings_bytes);
+        let checkpoint_bytes = self.checkpoint_bytes(incoming, siblings_bytes);
+        waiting.wait(incoming, checkpoint_bytes, WaitCause::Retry(work.title().into()), due).await
     }
 
     /// Waits until the earlier messages with the same key are finished.

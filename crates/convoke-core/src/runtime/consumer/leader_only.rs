@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-use super::{ArrivedMessage, ConsumerHandlers, HandlerWork, WorkDone, claimed_run::run_job};
+use super::{
+    ArrivedMessage, ConsumerHandlers, HandlerWork, WorkDone, backoff::until_ended, claimed_run::run_job,
+};
 use crate::{
     backend::{
         coordinator::leadership::{LeaderInfo, Leadership, NotLeader},
@@ -231,14 +233,15 @@ pub(super) async fn settle_forwarded(
     let done = match endpoint.read(&arrived.incoming.payload, &node.config.limits) {
         Ok(body) => {
             let server = EndpointServer::new(node.clone(), endpoint.clone());
-            run_job(&consumer, &HandlerWork { server, body, arrived, shared: false }).await
+            let work = HandlerWork::new(server, body, arrived, false);
+            until_ended(&consumer, &work, || run_job(&consumer, &work)).await
         }
         Err(error) => consumer.dead_letters.store_unhandled(&arrived, "", error.to_string()).await,
     };
     let settled = match done {
         WorkDone::Handled => SettledBy::Handled,
         WorkDone::DeadLettered => SettledBy::DeadLettered,
-        WorkDone::Stopping => return Err(not_leader()),
+        WorkDone::Stopping | WorkDone::BacksOff(_) => return Err(not_leader()),
     };
     settling.remembers_dead =
         matches!(settled, SettledBy::DeadLettered) && received.elapsed() > node.config.forward_timeout / 2;

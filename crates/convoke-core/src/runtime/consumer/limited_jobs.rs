@@ -1,18 +1,26 @@
 //! Lets the jobs of other keys and tenants pass a backlog that waits for an exclusive key or for a tenant's rate.
 //!
 //! The backlog stays unacknowledged and unclaimed, and the transport reads past it up to `waiting_bytes_max`.
-use super::{ConsumerHandlers, HandlerWork, WorkDone, key_order::KeyTicket};
-use crate::runtime::{dispatch::EndpointServer, limits::SharedLimits, node::WaitCause};
+use std::sync::Arc;
 
-/// Starts to count the waiting jobs of a handler, if its limits let others run meanwhile.
-pub(super) fn count_waiting(server: &EndpointServer) {
+use super::{ConsumerHandlers, HandlerWork, WorkDone, key_order::KeyTicket};
+use crate::runtime::{
+    dispatch::EndpointServer,
+    limits::SharedLimits,
+    node::{WaitCause, WaitingEvents},
+};
+
+/// Starts to count the waiting jobs of a handler, if its limits or its retries let others run meanwhile.
+pub(super) fn count_waiting(server: &EndpointServer) -> Option<Arc<WaitingEvents>> {
     let (node, endpoint) = (&server.node, &server.endpoint);
-    if let Some(limits) = endpoint.limits().filter(|limits| limits.separates()) {
-        limits.waiting.get_or_init(|| node.backlogs.add_jobs(endpoint.info.name, &node.config));
+    let add = || node.backlogs.add_jobs(endpoint.info.name, &node.config);
+    match endpoint.limits().filter(|limits| limits.separates()) {
+        Some(limits) => Some(limits.waiting.get_or_init(add).clone()),
+        None => endpoint.retries.is_patient.then(add),
     }
 }
 
-/// Returns the limits of the work's handler, if the work is a job whose waits are counted.
+/// Returns the limits of the work's handler, if its waits for them are counted.
 pub(super) fn limits_of(work: &HandlerWork) -> Option<&SharedLimits> {
     work.endpoint().limits().filter(|limits| limits.waiting.get().is_some())
 }

@@ -167,7 +167,7 @@ impl<'a> ParkedKey<'a> {
     /// Runs the handler. If the message is dead-lettered, it holds the key, but only after the dead letter is stored.
     async fn run_held(&self, body: Arc<dyn MessageBody>, arrived: &ArrivedMessage) -> WorkDone {
         let held = ArrivedMessage { holds: true, ..arrived.clone() };
-        let work = HandlerWork { server: self.server.clone(), body, arrived: held, shared: false };
+        let work = HandlerWork::new(self.server.clone(), body, held, false);
         let done = self.consumer.run(&work).await;
         if matches!(done, WorkDone::DeadLettered) {
             let id = arrived.incoming.envelope.id();

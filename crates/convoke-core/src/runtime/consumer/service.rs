@@ -131,13 +131,13 @@ impl Consume for ConsumerService {
     }
 
     fn job_window(&self, name: &str) -> Option<InFlightWindow> {
-        Some(self.0.handlers.get(name)?.first()?.endpoint.limits()?.waiting.get()?.window())
+        self.0.lanes.job_window(name)
     }
 
     fn job_room(&self, name: &str) -> Option<usize> {
         let endpoint = &self.0.handlers.get(name)?.first()?.endpoint;
         let declines = endpoint.is_unready(&self.0.node) || endpoint.yields_jobs.load(Ordering::Relaxed);
-        if declines { Some(0) } else { endpoint.circuit.job_room() }
+        (declines || endpoint.circuit.is_stopped()).then_some(0)
     }
 
     fn needs_resume(&self) -> bool {

@@ -1,14 +1,16 @@
 //! A message on its way to a handler, and how the handler's work on it ends.
 use std::{
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::{Duration, UNIX_EPOCH},
 };
 
+use super::reruns::Reruns;
 use crate::{
     backend::{
         dead_letter::Replay,
         transport::{GroupProgress, Incoming, Settled, StreamMark},
     },
+    base::sync::Mutex,
     message::payload::MessageBody,
     runtime::{
         dispatch::{EndpointServer, HandlerEndpoint},
@@ -23,6 +25,7 @@ pub(super) struct HandlerWork {
     pub(super) arrived: ArrivedMessage,
     /// True if the event has other handlers here.
     pub(super) shared: bool,
+    pub(super) reruns: OnceLock<Box<Mutex<Reruns>>>,
 }
 
 /// A message from its stream, or a replayed dead letter.
@@ -45,6 +48,8 @@ pub(super) enum WorkDone {
     DeadLettered,
     /// The message must be nacked, usually because the node is stopping.
     Stopping,
+    /// The message has given up its slot and its claim, and runs again after this delay.
+    BacksOff(Duration),
 }
 
 /// Counts a message among the unfinished ones of its handlers, until it is dropped.
@@ -65,7 +70,7 @@ impl Drop for UnfinishedWork<'_> {
 
 impl WorkDone {
     pub(super) fn settled(self) -> Settled {
-        if matches!(self, Self::Stopping) { Settled::HandBack } else { Settled::Done }
+        if matches!(self, Self::Stopping | Self::BacksOff(_)) { Settled::HandBack } else { Settled::Done }
     }
 }
 
@@ -114,6 +119,28 @@ impl ArrivedMessage {
 }
 
 impl HandlerWork {
+    pub(super) fn new(
+        server: EndpointServer,
+        body: Arc<dyn MessageBody>,
+        arrived: ArrivedMessage,
+        shared: bool,
+    ) -> Self {
+        Self { server, body, arrived, shared, reruns: OnceLock::new() }
+    }
+
+    /// Waits while the handler is paused. Returns `false` if the node is stopping.
+    pub(super) async fn may_start(&self) -> bool {
+        let (node, circuit) = (&self.server.node, &self.endpoint().circuit);
+        if circuit.is_stopped() {
+            Box::pin(circuit.resumed(node, self.title(), self.arrived.incoming.stored)).await;
+        }
+        !node.is_stopping()
+    }
+
+    pub(super) fn tenant(&self) -> Option<&str> {
+        self.server.node.tenant_of(&self.arrived.incoming.envelope)
+    }
+
     pub(super) fn endpoint(&self) -> &HandlerEndpoint {
         &self.server.endpoint
     }

@@ -164,6 +164,11 @@ impl AdmissionGate {
         }
     }
 
+    /// The number of further requests that would be let in.
+    pub(crate) fn room(&self) -> u64 {
+        self.shares.all().map(|share| share.admitted_max).sum::<u64>().saturating_sub(self.counts().0)
+    }
+
     /// Runs that are under way.
     pub(crate) fn running(&self) -> u64 {
         self.counts().1

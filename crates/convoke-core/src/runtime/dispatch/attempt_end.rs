@@ -1,9 +1,16 @@
 use std::{error::Error, iter, time::Duration};
 
 use crate::{
-    backend::store::{StoreError, StoreErrorKind},
+    backend::{
+        format::NewerFormat,
+        store::{StoreError, StoreErrorKind},
+    },
     handler::behavior::{Answer, Delivered},
-    message::{error::DeliveryError, outcome::Fault},
+    message::{
+        error::{DeliveryError, joined},
+        error_texts::is_store_unavailable,
+        outcome::Fault,
+    },
     runtime::context::Context,
 };
 
@@ -51,6 +58,21 @@ fn timed_out(cx: &Context) -> Fault {
         "the attempt exceeded its timeout of {:?}; if it needs longer, raise `#[handler(timeout)]` or `config.handler_timeout`",
         cx.endpoint().timeout
     ))
+}
+
+/// Makes a fault's text show a store outage among its causes, because a calling workflow gets only that text.
+#[cold]
+pub(super) fn show_store_outage(failed: DeliveryError) -> DeliveryError {
+    let DeliveryError::Faulted(fault) = &failed else { return failed };
+    let is_classified = fault.is_poison()
+        || fault.is_unstarted()
+        || is_store_unavailable(&fault.to_string())
+        || NewerFormat::find(fault.source()).is_some();
+    if is_classified || !is_store_outage(fault) {
+        return failed;
+    }
+    let outage = Fault::new(StoreError::unavailable(joined(&fault.chain())));
+    DeliveryError::Faulted(fault.step().into_iter().fold(outage, Fault::of_step))
 }
 
 fn is_store_outage(fault: &Fault) -> bool {

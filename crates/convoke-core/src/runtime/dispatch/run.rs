@@ -25,7 +25,7 @@ use crate::{
     },
     runtime::{
         context::{Context, HandlerPanic},
-        dispatch::HandlerEndpoint,
+        dispatch::{HandlerEndpoint, attempt_end::show_store_outage},
         node::NodeInner,
         staging::StagedMessages,
     },
@@ -192,7 +192,12 @@ impl HandlerEndpoint {
         delivered.map_err(|failed| {
             let staged = cx.take_staged();
             let store = (cx.is_stored() || staged.is_outage.is_some()).then(|| &*node.stores.idempotency);
-            cx.logged(staged.discard(failed, store))
+            let failed = staged.discard(failed, store);
+            cx.logged(if self.info.idempotent && !cx.is_stored() {
+                show_store_outage(failed)
+            } else {
+                failed
+            })
         })
     }
 

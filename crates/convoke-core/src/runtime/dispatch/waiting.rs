@@ -70,6 +70,8 @@ impl HandlerEndpoint {
         let (lane, mut _tenant_turn) = (cx.paced_lane(), None);
         if let Some(lane) = &lane {
             let paced = async {
+                let _request =
+                    cx.waiter().reply_by().map(|by| lane.admit_request(by, self.gate.room())).transpose()?;
                 let turn = lane.turn(cx, queues).await;
                 unless_cancelled(cx, lane.pace(cx, cx.waiter())).await.map(|()| turn)
             };

@@ -6,6 +6,7 @@ use tokio::{
 };
 
 use crate::{
+    base::sync,
     message::error::DeliveryError,
     runtime::{claim::Waiter, node::NodeInner},
 };
@@ -29,6 +30,8 @@ pub(super) struct Rate {
     runs_per_interval: u32,
     /// Runs queue for this lock, so only one of them asks the store.
     turn: Mutex<Option<RateTurn>>,
+    /// The end of the latest interval whose runs this node has used up.
+    used_until: sync::Mutex<Instant>,
 }
 
 /// The time in which a node is sure to hold the lease: from the store's reply until the lease's length after the request.
@@ -55,12 +58,23 @@ impl Rate {
             interval: Duration::from_millis(interval_ms.try_into().unwrap_or(u64::MAX)),
             runs_per_interval: runs_per_interval.try_into().unwrap_or(u32::MAX),
             turn: Mutex::new(None),
+            used_until: sync::Mutex::new(Instant::now()),
         }
     }
 
     /// Returns `true` if this node may still start runs under its lease, or is asking for one.
     pub(super) fn is_held(&self) -> bool {
         self.turn.try_lock().map_or(true, |turn| turn.as_ref().is_some_and(|turn| Instant::now() < turn.ends))
+    }
+
+    /// The least time until a run can start, if this many are `ahead` of it.
+    pub(super) fn least_wait(&self, ahead: u32) -> Duration {
+        let (left, intervals) = (
+            self.used_until.lock().saturating_duration_since(Instant::now()),
+            ahead / self.runs_per_interval,
+        );
+        // An interval with runs left may be about to end.
+        left.saturating_add(self.interval.saturating_mul(intervals.saturating_sub(left.is_zero().into())))
     }
 
     /// Waits until another run may start.
@@ -70,6 +84,9 @@ impl Rate {
             if let Some(turn) = held.as_mut() {
                 if turn.runs_left > 0 && Instant::now() < turn.interval_ends {
                     turn.runs_left -= 1;
+                    if turn.runs_left == 0 {
+                        *self.used_until.lock() = turn.interval_ends;
+                    }
                     return Ok(());
                 }
                 if turn.interval_ends + self.interval <= turn.ends {

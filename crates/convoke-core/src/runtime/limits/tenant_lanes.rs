@@ -1,7 +1,10 @@
 //! Gives each tenant its own line for a handler, so that its backlog waits only behind itself.
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use tokio::sync::{self, OwnedMutexGuard, Semaphore};
+use tokio::{
+    sync::{self, OwnedMutexGuard, Semaphore},
+    time::Instant,
+};
 
 use super::{SWEEP_FROM, rate::Rate};
 use crate::{
@@ -28,13 +31,15 @@ struct LaneTable {
 /// The line of one tenant. Messages without a tenant share one.
 pub(crate) struct TenantLane {
     tenant: Arc<str>,
-    /// A job takes a place before its claim, so that the rest of a backlog costs the store nothing.
+    /// A job or event takes a place before its claim, so that the rest of a backlog costs the store nothing.
     pub(crate) places: Semaphore,
     /// Stored messages pass this one at a time, so that a request does not wait behind a backlog.
     turnstile: sync::Mutex<()>,
     /// A run holds this until it starts, so that the runs which the rate has allowed do not pile up and start in a burst.
     turn: Arc<sync::Mutex<()>>,
     rate: Option<Rate>,
+    /// Each request that waits for the rate holds a clone.
+    requests: Arc<()>,
 }
 
 impl TenantLanes {
@@ -59,6 +64,7 @@ impl TenantLanes {
             places: Semaphore::new(places.clamp(1, Semaphore::MAX_PERMITS)),
             turnstile: sync::Mutex::default(),
             turn: Arc::default(),
+            requests: Arc::default(),
             rate: self.rate.map(|(runs, period)| Rate::new(&subject, runs, period)),
         });
         lanes.insert(lane.tenant.clone(), lane.clone());
@@ -74,6 +80,17 @@ impl TenantLane {
         } else {
             WaitCause::Tenant(self.tenant.clone())
         }
+    }
+
+    /// Counts a request as waiting until the result is dropped, or rejects it if its turn would come after `by`.
+    ///
+    /// A tenant may have only as many waiting requests as the handler's queue has `room` left, so it never fills that queue.
+    pub(crate) fn admit_request(&self, by: Instant, room: u64) -> Result<Arc<()>, DeliveryError> {
+        let request = self.requests.clone();
+        let ahead = u32::try_from(Arc::strong_count(&request) - 2).unwrap_or(u32::MAX);
+        let wait = self.rate.as_ref().map_or(Duration::ZERO, |rate| rate.least_wait(ahead));
+        let is_late = wait > by.saturating_duration_since(Instant::now());
+        if is_late || u64::from(ahead) > room { Err(DeliveryError::Overloaded) } else { Ok(request) }
     }
 
     /// Waits until the run is the tenant's next one. A run that `queues` waits behind the tenant's stored messages.

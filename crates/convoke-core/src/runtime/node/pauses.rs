@@ -22,6 +22,7 @@ use crate::{
     },
     message::MessageKind,
     runtime::{
+        circuit::OperatorOrder,
         dispatch::{HandlerEndpoint, HandlerInfo},
         problems::{Dependency, ProblemCode, Subject},
         shared::NodeShared,
@@ -37,6 +38,10 @@ const FIRST_READ_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Dura
 const START_WAIT: Duration = Duration::from_secs(2);
 /// The age at which a record with pauses is written again, so that it does not expire.
 const RENEW_AFTER: Duration = Duration::from_hours(24);
+/// The most orders in the record. With the longest keys, they fit into every store's record.
+const ORDERS_MAX: usize = 512;
+/// An order of this age makes room for a new one, unless its handler is paused.
+const ORDER_KEPT: Duration = Duration::from_hours(7 * 24);
 
 /// The pauses of a service, by the name of their handler.
 pub(crate) type StoredPauses = BTreeMap<String, StoredPause>;
@@ -51,6 +56,7 @@ pub(crate) struct NodePauses {
     /// The handlers that can be paused.
     handlers: Vec<Arc<HandlerEndpoint>>,
     current: Mutex<StoredPauses>,
+    orders: Mutex<Vec<OperatorOrder>>,
     /// The reason why the record was not read yet. `None` once it was.
     unread: watch::Sender<Option<String>>,
     /// Held from reading the record until it is applied, so that an older version never replaces a newer one.
@@ -63,6 +69,8 @@ struct PauseRecord {
     format: u64,
     written_unix_ms: u64,
     handlers: StoredPauses,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    orders: Vec<OperatorOrder>,
     #[serde(flatten)]
     unknown: UnknownFields,
 }
@@ -97,6 +105,7 @@ impl NodePauses {
             scope: format!("{}:{}:@pauses", node.identity.namespace, node.identity.service),
             handlers: handlers.iter().filter(can_pause).cloned().collect(),
             current: Mutex::default(),
+            orders: Mutex::default(),
             unread: watch::Sender::new(None),
             turn: tokio::sync::Mutex::default(),
         })
@@ -143,7 +152,7 @@ impl NodePauses {
         let Some(home) = &self.home else { return Ok(StoredPauses::new()) };
         let _turn = self.turn.lock().await;
         let mut record = self.load(home).await?;
-        self.apply(&record.value.handlers);
+        self.apply(&record.value);
         let is_old = unix_ms().abs_diff(record.value.written_unix_ms) > millis(RENEW_AFTER);
         if is_old && !record.value.handlers.is_empty() {
             (record.value.format, record.value.written_unix_ms) = (VERSION, unix_ms());
@@ -159,6 +168,31 @@ impl NodePauses {
         &self,
         mut change: impl FnMut(&mut StoredPauses) -> bool,
     ) -> Result<(), StoreError> {
+        self.change_record(|record| change(&mut record.handlers)).await
+    }
+
+    /// Stores an order for all nodes. `now` is in milliseconds on the broker's clock.
+    pub(crate) async fn add_order(&self, order: &OperatorOrder, now: u64) -> Result<(), StoreError> {
+        let mut has_room = false;
+        let add = |PauseRecord { handlers, orders, .. }: &mut PauseRecord| {
+            let oldest = now.saturating_sub(millis(ORDER_KEPT));
+            orders.retain(|one| {
+                one.failing_before.max(one.queued_before) > oldest || handlers.contains_key(&one.handler)
+            });
+            has_room = orders.len() < ORDERS_MAX;
+            orders.extend(has_room.then(|| order.clone()));
+            has_room
+        };
+        self.change_record(add).await?;
+        has_room.then_some(()).ok_or_else(|| {
+            StoreError::refused(format!("a service takes at most {ORDERS_MAX} such requests in a week"))
+        })
+    }
+
+    async fn change_record(
+        &self,
+        mut change: impl FnMut(&mut PauseRecord) -> bool,
+    ) -> Result<(), StoreError> {
         let home = self.home.as_ref().ok_or_else(|| StoreError::refused("this transport keeps no pauses"))?;
         let _turn = self.turn.lock().await;
         let mut record = match self.load(home).await {
@@ -172,10 +206,10 @@ impl NodePauses {
         };
         let change = |record: &mut PauseRecord| {
             (record.format, record.written_unix_ms) = (VERSION, unix_ms());
-            change(&mut record.handlers)
+            change(record)
         };
         record.update(change).await?;
-        self.apply(&record.value.handlers);
+        self.apply(&record.value);
         home.changes.iter().for_each(|changes| changes.send_replace(()));
         Ok(())
     }
@@ -205,13 +239,22 @@ impl NodePauses {
         // Resuming leaves an empty record. A missing one was lost, and running nodes put it back.
         if record.version().is_none() {
             record.value.handlers = self.current();
+            record.value.orders.clone_from(&self.orders.lock());
         }
         Ok(record)
     }
 
-    fn apply(&self, pauses: &StoredPauses) {
+    fn apply(&self, PauseRecord { handlers: pauses, orders, .. }: &PauseRecord) {
         if self.handlers.is_empty() {
             return; // this node does not follow the record
+        }
+        // Before the pauses, so that a resumed handler does not start a cancelled job.
+        if std::mem::replace(&mut *self.orders.lock(), orders.clone()) != *orders {
+            for handler in &self.handlers {
+                handler.circuit.set_orders(
+                    orders.iter().filter(|order| order.handler == handler.info.title).cloned().collect(),
+                );
+            }
         }
         let before = std::mem::replace(&mut *self.current.lock(), pauses.clone());
         if before != *pauses {

@@ -62,8 +62,10 @@ pub(crate) enum WaitCause {
     Key(Arc<str>),
     /// This handler has no free slot.
     Handler(Arc<str>),
-    /// Earlier jobs of this tenant are waiting for a limit.
+    /// Earlier messages of this tenant are waiting for a limit.
     Tenant(Arc<str>),
+    /// This handler has failed on it, and its retry is not due yet.
+    Retry(Arc<str>),
 }
 
 /// Counts a wait until it is dropped.
@@ -262,6 +264,7 @@ impl fmt::Display for WaitCause {
         match self {
             Self::Key(key) => write!(f, "the key {:?}", key.chars().take(KEY_CHARS_MAX).collect::<String>()),
             Self::Handler(handler) => write!(f, "the handler `{handler}`"),
+            Self::Retry(handler) => write!(f, "a retry of the handler `{handler}`"),
             Self::Tenant(tenant) => write!(f, "the tenant `{tenant}`"),
         }
     }

@@ -1,5 +1,6 @@
 //! Operating on jobs by wire name, for the dashboard, the CLI and tests.
 mod error;
+mod give_up;
 mod history;
 mod letter_search;
 mod listing;
@@ -23,7 +24,7 @@ use crate::{
     message::{MessageKind, codec::Codec, envelope::Envelope, payload::Payload},
     runtime::{dispatch::HandlerEndpoint, mediator::Mediator, tenant::TENANT_END},
     schedule::Tick,
-    workflow::{KeyUse, UntypedJob},
+    workflow::{JobErrorKind, KeyUse, UntypedJob},
 };
 
 /// Lists, inspects, cancels and starts the jobs that this node handles, by wire name.
@@ -56,18 +57,31 @@ impl JobAdmin {
         self.handler_of(command)?;
         let job = self.job(command, key)?;
         let report = JobReport::of(command, key, job.state().await?);
-        let report = report.ok_or_else(|| JobAdminError::unknown_job(command, key))?;
+        let mut report = report.ok_or_else(|| JobAdminError::unknown_job(command, key))?;
+        if matches!(report.state, JobPhase::Running | JobPhase::Retrying) {
+            report.failure = job.failure().await?;
+        }
         Ok(report.with_steps(job.steps().await?, report::STEPS_MAX))
     }
 
     /// Cancels a workflow, like [`Job::cancel`](crate::job::Job::cancel).
     ///
+    /// While the handler is paused, an operator can also cancel a job that is due and has not started. The call then succeeds
+    /// for any key, because a queue cannot be searched.
+    ///
     /// # Errors
     /// Returns an error if this node does not handle the command, the job is unknown or finished, or the stores are
     /// unavailable.
     pub async fn cancel(&self, command: &str, key: &str) -> Result<(), JobAdminError> {
-        self.handler_of(command)?;
-        Ok(self.job(command, key)?.cancel().await?)
+        let handler = self.handler_of(command)?;
+        match self.job(command, key)?.cancel().await {
+            Err(error)
+                if error.kind() == JobErrorKind::Unknown && self.cancel_queued(handler, key).await? =>
+            {
+                Ok(())
+            }
+            cancelled => Ok(cancelled?),
+        }
     }
 
     /// Enqueues one extra tick for a scheduled handler, such as `Reports::nightly`. Returns the tick's wire name.

@@ -119,7 +119,7 @@ impl PauseAdmin {
     }
 
     /// Finds a name among this node's handlers and the `paused` ones.
-    fn full_name<'a>(
+    pub(super) fn full_name<'a>(
         &'a self,
         name: &str,
         paused: impl IntoIterator<Item = &'a String>,

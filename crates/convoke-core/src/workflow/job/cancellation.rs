@@ -35,6 +35,11 @@ impl Context {
             return Ok(());
         }
         *self.steps().checked_at.lock() = Some(Instant::now());
+        if self.incoming().is_some_and(|job| self.endpoint().circuit.cancels(self.node_inner(), job)) {
+            let mut record =
+                JobRecord::load(self.node_inner(), self.name(), self.id()).await.map_err(Fault::new)?;
+            record.update(|job| !std::mem::replace(&mut job.is_cancelled, true)).await.map_err(Fault::new)?;
+        }
         if !self.read_job(|job| job.is_cancelled && job.waits.is_empty()).await? {
             return Ok(());
         }

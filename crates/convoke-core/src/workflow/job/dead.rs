@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// The most characters of an error that are stored.
-const ERROR_CHARS_MAX: usize = 1000;
+pub(super) const ERROR_CHARS_MAX: usize = 1000;
 
 /// How far a dead-lettered message got.
 #[derive(Clone, Copy, PartialEq)]

@@ -1,10 +1,11 @@
-//! The record of a job that was suspended, dead-lettered or cancelled. Other jobs have none.
+//! The record of a job that keeps failing, or was suspended, dead-lettered or cancelled. Other jobs have none.
 //!
 //! The job and [`cancel`](super::Job::cancel) both write it by compare-and-swap. Either the job sees the cancellation before it
 //! is suspended, or `cancel` sees the wait and wakes the job.
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::FailedAttempt;
 use crate::{
     backend::{
         format::{RecordFormat, UnknownFields},
@@ -27,6 +28,9 @@ pub(in crate::workflow) struct JobRecord {
     /// The epoch and the last sequence number of the event stream when the job was cancelled. Release 0.1.2 does not set it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) cancelled_after: Option<(u64, u64)>,
+    /// The latest failed attempt, until the job is suspended or dead-lettered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) failure: Option<FailedAttempt>,
     #[serde(flatten)]
     unknown: UnknownFields,
 }
@@ -55,6 +59,7 @@ impl Default for JobRecord {
             error: None,
             is_cancelled: false,
             cancelled_after: None,
+            failure: None,
             unknown: UnknownFields::default(),
         }
     }
@@ -91,6 +96,7 @@ impl JobRecord {
         if self.fence > fence {
             return false;
         }
+        self.failure = None;
         self.service.clone_from(&node.identity.service);
         (self.fence, self.waits, self.error) = (fence, waits.to_vec(), error.map(str::to_owned));
         true

@@ -50,7 +50,7 @@ async fn a_failing_step_is_not_blamed_on_its_messages_and_does_not_slow_the_runs
         sleep(MINUTE / 2).await;
     }
     provider.state().is_down = false;
-    sleep(MINUTE).await;
+    sleep(2 * MINUTE).await;
     assert_eq!((provider.accepted(), dead_letters(&node).await), (15, 0));
 
     let provider = Provider::default();

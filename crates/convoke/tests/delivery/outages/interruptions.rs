@@ -1,4 +1,4 @@
-//! Failing handlers beside stalled stores, slow trials and the replay of views.
+//! Failing handlers beside stalled stores, slow retries and the replay of views.
 use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering},
@@ -68,13 +68,13 @@ async fn leases_that_are_lost_during_an_outage_make_no_dead_letter_and_no_wave_o
         let calls = provider.state().calls.clone();
         assert!(calls.chunk_by(|a, b| a == b).all(|wave| wave.len() < 6));
         provider.state().is_down = false;
-        sleep(2 * MINUTE).await;
+        sleep(5 * MINUTE).await;
         assert_eq!((provider.accepted(), dead_letters(&node).await), (6, 0));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_trial_does_not_hold_up_the_other_messages() {
+async fn a_slow_retry_does_not_hold_up_the_other_messages() {
     let provider = Provider::down();
     provider.state().latency = 5 * MINUTE;
     let node = app(&provider).function(slow_job).start().await.unwrap();

@@ -1,7 +1,7 @@
 //! Runs a group's handler on a batch of claimed events.
 //!
-//! A batch is an event's first run, and never counts as an attempt. If it fails, each event continues alone. If it is only
-//! postponed, its events join later batches.
+//! A batch never counts as an attempt. If it fails, its events join smaller batches or, if the handler has a fixed number of
+//! attempts, continue alone. If it is only postponed, they join later batches.
 use std::{
     future::poll_fn,
     ops::ControlFlow,
@@ -19,10 +19,10 @@ use crate::{
     handler::behavior::Delivery,
     message::error::joined,
     runtime::{
-        circuit::{Stage, TrackedMessage},
         claim::OwnedClaim,
         consumer::{
             batch_lanes::{BatchEnd, BatchRetry, BatchRole, Follower},
+            retry::report_progress,
             work::WorkDone,
         },
         context::{Context, OutcomeRecord},
@@ -35,7 +35,7 @@ use crate::{
 
 type Ran = Result<WorkDone, CommitError>;
 
-/// How long an event keeps joining batches that are postponed. It then runs alone, because another event may be the cause.
+/// How long an event keeps joining batches that fail or are postponed. It then runs alone, because another event may be the cause.
 const TOGETHER_MAX: Duration = Duration::from_secs(60);
 
 /// The reason why a batch has failed, and what follows from it.
@@ -43,7 +43,7 @@ struct BatchFailure(String, BatchRetry);
 
 impl From<String> for BatchFailure {
     fn from(error: String) -> Self {
-        Self(error, BatchRetry::Alone(Duration::ZERO))
+        Self(error, BatchRetry::Split(Duration::ZERO))
     }
 }
 
@@ -51,29 +51,40 @@ impl From<String> for BatchFailure {
 type Retried<'c> = (OwnedClaim<'c>, BatchRetry);
 
 impl ClaimedRun<'_> {
-    /// An event that was claimed before runs alone, because it may be the one that failed or crashed a node.
+    /// An event that an earlier delivery has claimed runs alone first, because it may have crashed a node.
     pub(super) fn joins_batch(&self, claim: &OwnedClaim<'_>) -> bool {
         self.work.endpoint().info.takes_batches
             && self.work.arrived.replay.is_none()
-            && !self.may_have_letter(claim.attempt)
+            && (self.is_retried() || !self.may_have_letter(claim.attempt))
+            && !self.work.is_given_up()
+    }
+
+    fn is_retried(&self) -> bool {
+        self.work.rerun(|reruns| reruns.lane.is_some())
     }
 
     pub(super) async fn run_batched(&self, mut claim: OwnedClaim<'_>) -> Ran {
-        let (node, since) = (&self.consumer.node, Instant::now());
+        let (node, since, is_retried) = (&self.consumer.node, Instant::now(), self.is_retried());
         loop {
             let retry;
             (claim, retry) = match self.run_in_batch(claim).await? {
                 ControlFlow::Break(done) => return Ok(done),
                 ControlFlow::Continue(retried) => retried,
             };
-            let (BatchRetry::Alone(pause) | BatchRetry::Together(pause)) = retry;
+            let (BatchRetry::Split(pause) | BatchRetry::Together(pause)) = retry;
             // The event's own attempt reports a pause beyond `patience`.
             let is_patient = pause <= node.config.patience;
+            let is_halved = matches!(retry, BatchRetry::Split(_)) && self.work.endpoint().retries.is_patient;
+            // It continues as a retry, and leaves its slot to first attempts.
+            if is_patient && is_halved && !is_retried {
+                claim.release().await;
+                return Ok(WorkDone::BacksOff(pause));
+            }
             if is_patient && !pause.is_zero() {
                 claim.guard(Box::pin(node.backoff_pause(self.work.title(), pause))).await?;
             }
             let may_rejoin = is_patient && since.elapsed() < TOGETHER_MAX && !node.is_stopping();
-            if !(may_rejoin && matches!(retry, BatchRetry::Together(_))) {
+            if !(may_rejoin && (is_halved || matches!(retry, BatchRetry::Together(_)))) {
                 return self.run_claimed(claim).await;
             }
         }
@@ -117,6 +128,9 @@ impl ClaimedRun<'_> {
             if started.elapsed() < endpoint.timeout / 2 {
                 endpoint.batch_limit.grow(1);
             }
+            if matches!(ran, Ok(WorkDone::Handled)) {
+                self.consumer.batches.of(work).limit.grow(1);
+            }
             return ran.map(ControlFlow::Break);
         }
         let handled = claim.guard(self.call_handler(&claim, &mut followers)).await?;
@@ -126,8 +140,10 @@ impl ClaimedRun<'_> {
         };
         let end = if staged.is_empty() { BatchEnd::Handled(outcome.clone()) } else { BatchEnd::Committed };
         let sharing = if staged.is_empty() { &[][..] } else { &followers };
-        let covers: Vec<_> =
-            sharing.iter().map(|one| one.arrived.progress.as_ref()?.cover(work.shared)).collect();
+        let covers: Vec<_> = sharing
+            .iter()
+            .map(|one| one.arrived.progress.as_ref().filter(|_| one.attempt <= 1)?.cover(work.shared))
+            .collect();
         if let Err(error) = self.add_outcomes(sharing, |at| covers[at].is_some(), &outcome, &staged).await {
             drop((covers, staged));
             return Ok(ControlFlow::Continue((claim, self.fail(followers, error.into()))));
@@ -162,8 +178,8 @@ impl ClaimedRun<'_> {
         let mut cx = Context::new(work.server.clone(), events, endpoint.deadline(None));
         cx.set_claim(claim.holder.fence, cx.id());
         cx.set_place(|| OutcomeRecord::Claim(Box::new(claim.key.clone())));
-        let (cx, mut tracked) = (Arc::new(cx), TrackedMessage::new(&work.server, &work.arrived.incoming));
-        if !tracked.turn(Stage::Attempt).await {
+        let cx = Arc::new(cx);
+        if !work.may_start().await {
             return Err("the node is stopping".to_owned().into());
         }
         // Another attempt may now handle that event and its successors, and this one must not undo their effects.
@@ -178,13 +194,14 @@ impl ClaimedRun<'_> {
         };
         match AttemptEnd::of(delivered, &cx) {
             AttemptEnd::Completed(answer) if !answer.is_rejected() => {
-                tracked.progressed(&cx, true);
+                report_progress(work, &cx, true);
+                self.consumer.batches.of(work).limit.grow(count);
                 self.consumer.node.failing.works(work.title());
                 Ok((endpoint.stored_outcome(&answer).map_err(|error| error.to_string())?, cx.take_staged()))
             }
             AttemptEnd::Failed(fault) => {
                 let pause = fault.retry_after().unwrap_or_default();
-                Err(BatchFailure(joined(&fault.chain()), BatchRetry::Alone(pause)))
+                Err(BatchFailure(joined(&fault.chain()), BatchRetry::Split(pause)))
             }
             AttemptEnd::StoreUnavailable(fault) => {
                 Err(BatchFailure(joined(&fault.chain()), BatchRetry::Together(AWAY_PAUSE)))
@@ -228,7 +245,12 @@ impl ClaimedRun<'_> {
     /// Hands the events of a failed batch back to their own tasks.
     fn fail(&self, followers: Vec<Follower>, BatchFailure(error, retry): BatchFailure) -> BatchRetry {
         match retry {
-            BatchRetry::Alone(_) => self.report_split(followers.len(), &error),
+            BatchRetry::Split(_) if self.work.endpoint().retries.is_patient => {
+                let (handler, events) = (self.work.title(), followers.len() + 1);
+                self.consumer.batches.retry_lane(self.work).limit.halve(events);
+                warn!(handler, events, error, "a batch failed; retrying its events in smaller batches");
+            }
+            BatchRetry::Split(_) => self.report_split(followers.len(), &error),
             BatchRetry::Together(delay) => {
                 let (handler, events) = (self.work.title(), followers.len() + 1);
                 info!(handler, events, ?delay, reason = error, "a batch was postponed");

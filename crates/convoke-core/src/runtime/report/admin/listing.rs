@@ -108,7 +108,9 @@ impl JobAdmin {
         let report = match report {
             Some(report) if report.state == JobPhase::Waiting => report,
             // Earlier releases do not record a wait, so only its timer shows it.
-            Some(report) if report.state == JobPhase::Retrying => report.waiting_until(timer.due),
+            Some(report) if report.state == JobPhase::Retrying && job.failure().await?.is_none() => {
+                report.waiting_until(timer.due)
+            }
             _ => return Ok(None),
         };
         Ok(Some(report.with_steps(job.steps().await?, LISTED_STEPS_MAX)))

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::{
     backend::store::StoredOutcome,
     message::{codec::ShownPayload, payload::Payload},
-    workflow::{JobState, JobStep},
+    workflow::{FailedAttempt, JobState, JobStep},
 };
 
 // These limits keep a report, and a page of them, within one message.
@@ -56,6 +56,9 @@ pub struct JobReport {
     pub steps: Vec<String>,
     /// The reply, the rejection, or the error with which the job was dead-lettered.
     pub result: Option<Value>,
+    /// The latest failed attempt, if the job is being retried.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<FailedAttempt>,
 }
 
 /// The state in a [`JobReport`].
@@ -91,6 +94,7 @@ impl JobReport {
             steps_finished: 0,
             steps: Vec::new(),
             result: None,
+            failure: None,
         };
         Some(match state {
             JobState::Unknown => return None,
@@ -134,13 +138,13 @@ impl JobReport {
         }
     }
 
-    /// Removes the job's key, its result and the keys of its events, for viewers who may see only names and times.
+    /// Removes the job's key, its result, its failure and the keys of its events, for viewers who may see only names and times.
     ///
     /// A step name that the handler chose is kept as it is.
     #[must_use]
     pub fn without_keys(self) -> Self {
         let steps = self.steps.iter().map(|step| without_event_key(step)).collect();
-        Self { key: String::new(), event_key: None, result: None, steps, ..self }
+        Self { key: String::new(), event_key: None, result: None, failure: None, steps, ..self }
     }
 }
 

@@ -9,6 +9,7 @@ use uuid::Uuid;
 use super::{JobAdmin, JobAdminError, JobAdminErrorKind, JobReport, KeyHistory, WorkflowPage};
 use crate::runtime::report::erasure::{Erasure, Removing};
 use crate::runtime::report::pauses::HandlerPause;
+use crate::{message::error_texts::NOT_UNDERSTOOD, runtime::circuit::OperatorOrder};
 
 /// A request about jobs or pauses for one node. It travels as JSON.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -90,6 +91,19 @@ pub enum JobRequest {
         /// If true, the event stream keeps the events, so that other services can find their records by them.
         keeps_events: bool,
     },
+    /// Turns a handler's failing messages into dead letters, on all nodes.
+    GiveUp {
+        /// The name of the handler.
+        handler: String,
+        /// The key or the job key of the messages, or `None` for any.
+        key: Option<String>,
+        /// Their tenant, or `None` for any.
+        tenant: Option<String>,
+        /// If true, nothing is changed.
+        preview: bool,
+        /// `None` at first, and then the `next` of each reply.
+        after: Option<u64>,
+    },
 }
 
 /// A command to enqueue.
@@ -141,6 +155,13 @@ pub enum JobReply {
     },
     /// The reply to `Erase`.
     Erasure(Erasure),
+    /// The reply to `GiveUp`.
+    Failing {
+        /// The failing messages on this node or, in later replies, on one page of the delayed jobs.
+        messages: usize,
+        /// The position after which the next page starts, or `None` after the last.
+        next: Option<u64>,
+    },
 }
 
 impl NewJob {
@@ -156,7 +177,7 @@ impl JobAdmin {
         let reply = match serde_json::from_slice(request) {
             Ok(request) => self.perform(request).await,
             Err(error) => {
-                let text = format!("the node does not understand this request: {error}");
+                let text = format!("{NOT_UNDERSTOOD} this request: {error}");
                 Err(JobAdminError::new(JobAdminErrorKind::Invalid, text))
             }
         };
@@ -205,6 +226,14 @@ impl JobAdmin {
                 .map(JobReply::History),
             JobRequest::FindDeadLetters { key, tenant, after } => {
                 self.find_dead_letters(key.as_deref(), tenant.as_deref(), after).await
+            }
+            JobRequest::GiveUp { handler, key, tenant, preview, after } => {
+                self.give_up(
+                    OperatorOrder { handler, tenant, key, ..OperatorOrder::default() },
+                    preview,
+                    after,
+                )
+                .await
             }
             JobRequest::ListPauses => self.mediator.pauses().list().await.map(JobReply::Pauses),
         }

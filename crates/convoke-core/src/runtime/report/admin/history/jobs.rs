@@ -18,7 +18,7 @@ impl PageSearch<'_> {
         let viewer = self.mediator.viewer();
         for job in found.iter().take(FOUND_MAX).filter(|job| viewer.sees(&job.envelope)) {
             let mut entry = self.job_entry(&job.name, job.payload.as_ref(), &job.envelope);
-            if !is_wait_timer(&job.envelope) {
+            if !is_wait_timer(&job.envelope) && !job.envelope.is_retry() {
                 entry.details.push(self.detail(
                     self.handler(&job.name),
                     "delayed until",
@@ -97,6 +97,11 @@ impl PageSearch<'_> {
             JobState::Unknown => return Ok(()),
             // It is known only as the cause of an event, whose entry names it. It may have been sent.
             JobState::Done(_) | JobState::DoneWithoutReply if !is_shown => return Ok(()),
+            JobState::Running | JobState::Retrying if let Some(failure) = job.failure().await? => {
+                let name = failure.step.map_or_else(|| handler.to_owned(), |step| format!("step {step}"));
+                let state = format!("attempt {} failed, next at", failure.attempts);
+                self.detail(&name, state, Some(failure.next_unix_ms), Some(&failure.error))
+            }
             JobState::Running => self.detail(handler, "running", None, None),
             JobState::Retrying => self.detail(handler, "retrying", None, None),
             JobState::Waiting { event, until, .. } => {
