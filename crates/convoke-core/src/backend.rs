@@ -16,6 +16,8 @@ pub mod projection;
 #[doc(hidden)]
 pub mod queue;
 pub(crate) mod report;
+#[doc(hidden)]
+pub mod scopes;
 pub mod store;
 pub(crate) mod stores;
 pub mod trace;

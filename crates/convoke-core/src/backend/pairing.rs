@@ -7,6 +7,8 @@ mod sides;
 
 use std::{fmt, sync::Arc};
 
+#[doc(inline)]
+pub use super::scopes::SCOPE_SUFFIX;
 use crate::{
     backend::{
         store::InboxStore,
@@ -20,11 +22,6 @@ use crate::{
     },
 };
 pub(crate) use sides::{ANSWER_WAIT, CHECK_EVERY, Pair, PairingSides, Unpaired};
-
-/// Ends the scope of a service's pairing record in an [`InboxStore`], and no other scope.
-///
-/// A store that can lose its claims separately from its other records keeps this record with the claims.
-pub const SCOPE_SUFFIX: &str = ":@pairing";
 
 /// A broker's side of one service's pairing, which [`Transport::pairing`] returns.
 pub struct BrokerPairing {

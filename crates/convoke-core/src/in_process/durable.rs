@@ -289,7 +289,7 @@ fn unavailable(cause: impl std::fmt::Display) -> TransportError {
 }
 
 fn scope_of(node: &NodeIdentity) -> String {
-    format!("{}:{}", node.namespace, node.service)
+    node.service_scope()
 }
 
 async fn within<T>(

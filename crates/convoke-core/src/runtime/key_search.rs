@@ -121,7 +121,7 @@ impl<'a> KeySearch<'a> {
     ) -> Result<(Vec<Incoming>, Option<Position>), BoxError> {
         let store = self.node.stores.outbox.as_ref().and_then(|outbox| outbox.projections());
         let Some(store) = store else { return Ok((Vec::new(), None)) };
-        let scope = format!("{}:{}", self.node.identity.namespace, self.node.identity.service);
+        let scope = self.node.identity.service_scope();
         let key = tenant_key(self.tenant, self.key.to_owned());
         let rows = match store.history_of_key(&scope, &key, before, BATCH).await {
             // A service without projections may lack their tables.

@@ -170,7 +170,7 @@ impl SharedLimits {
 impl NodeInner {
     /// The claim that stands for a limit of this service. `subject` can be any text.
     pub(crate) fn limit_key(&self, kind: &str, subject: &str) -> ClaimKey {
-        let scope = format!("{}:{kind}:{}", self.identity.namespace, self.identity.service);
+        let scope = self.identity.limit_scope(kind);
         ClaimKey { scope, key: format!("{:032x}", xxhash_rust::xxh3::xxh3_128(subject.as_bytes())) }
     }
 

@@ -104,7 +104,7 @@ impl OutboxRelay {
         let (notices, inbox) = mpsc::channel(NOTICES_MAX);
         let waiting_max = u64::try_from(config.outbox_max).unwrap_or(u64::MAX);
         let outbox = RelaySettings {
-            scope: format!("{}:{}", identity.namespace, identity.service),
+            scope: identity.service_scope(),
             relay: Uuid::now_v7(),
             lease: config.lease,
             rows_max: waiting_max,

@@ -31,16 +31,8 @@ impl NodeShared {
 
     /// The claim of a command. The tenant is spelled out, not hashed, so that no choice of names makes two claims one.
     pub(crate) fn command_claim(&self, command: &str, tenant: Option<&str>, key: String) -> ClaimKey {
-        ClaimKey { scope: tenant_scope([&self.identity.namespace, command].join(":"), tenant), key }
+        ClaimKey { scope: self.identity.command_scope(command, tenant), key }
     }
-}
-
-/// The name of a tenant's own record. No other scope has an empty part.
-pub(crate) fn tenant_scope(mut scope: String, tenant: Option<&str>) -> String {
-    if let Some(tenant) = tenant {
-        scope.extend(["::", tenant]);
-    }
-    scope
 }
 
 /// A key that differs from the same key of any other tenant: `acme/order-17`.

@@ -70,7 +70,7 @@ pub(crate) fn wire_name(service: &str, handler: &str) -> String {
 pub(crate) fn send_ticks(node: &Arc<NodeInner>, handlers: Vec<ScheduledHandler>) -> JoinSet<()> {
     let identity = &node.identity;
     let senders = handlers.into_iter().map(|handler| TickSender {
-        scope: format!("{}:{}:schedule:{}", identity.namespace, identity.service, handler.title),
+        scope: identity.schedule_scope(&handler.title),
         node: node.clone(),
         timer: Timer::new(node.transport.test_clock(), Duration::ZERO, None),
         handler,

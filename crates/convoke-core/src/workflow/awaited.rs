@@ -18,7 +18,7 @@ use crate::{
     },
     base::clock::millis,
     message::{codec::fingerprint, outcome::Fault},
-    runtime::{node::NodeInner, tenant::tenant_scope},
+    runtime::node::NodeInner,
 };
 
 /// The most waits for one event type and key.
@@ -110,9 +110,8 @@ impl AwaitedEvents {
         event: &str,
         key: &str,
     ) -> Result<VersionedRecord<Self>, StoreError> {
-        let (namespace, print) = (&node.identity.namespace, fingerprint(event, key.as_bytes()));
-        let scope = format!("{namespace}:{service}:waits:{event}:{print:032x}");
-        VersionedRecord::load(&node.stores.awaited, tenant_scope(scope, tenant)).await
+        let scope = node.identity.awaited_scope(service, tenant, event, fingerprint(event, key.as_bytes()));
+        VersionedRecord::load(&node.stores.awaited, scope).await
     }
 
     /// Stores an event, and assigns it the waiters that it has to wake. Returns `false` for a redelivery.

@@ -4,7 +4,6 @@ use uuid::Uuid;
 
 use super::{
     awaited::AwaitedEvents, continuation::first_run, job::record::JobRecord, run_end::WAITED_RETENTION,
-    steps_record::StepsRecord,
 };
 use crate::{
     BoxError,
@@ -76,7 +75,7 @@ pub(crate) async fn erase_in_groups(node: &NodeInner, event: &Incoming) -> Resul
     let (identity, id) = (&node.identity, event.envelope.id());
     for info in node.activity.handlers.iter().map(|handler| &handler.info) {
         let Some(group) = info.options.group.filter(|_| info.name == &*event.name) else { continue };
-        let scope = format!("{}:{}:{group}:{}", identity.namespace, identity.service, info.title);
+        let scope = identity.group_scope(group, &info.title);
         end_claim(node, &ClaimKey { scope, key: id.to_string() }, id, 0, &info.title).await?;
         erase_steps(node, &info.title, id).await?;
     }
@@ -108,6 +107,6 @@ async fn end_claim(
 
 /// Removes the steps that one owner has stored for a message.
 pub(crate) async fn erase_steps(node: &NodeInner, owner: &str, message_id: Uuid) -> Result<(), StoreError> {
-    let scope = StepsRecord::scope(&node.identity.namespace, &node.identity.service, owner, message_id);
+    let scope = node.identity.steps_scope(&node.identity.service, owner, message_id);
     node.stores.inbox.remove(&scope).await
 }

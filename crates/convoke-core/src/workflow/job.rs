@@ -4,6 +4,7 @@ mod dead;
 mod error;
 pub(super) mod finished;
 mod keyed;
+mod note;
 pub(super) mod record;
 mod retry;
 mod state;
@@ -153,7 +154,7 @@ impl UntypedJob {
             let Some(message_id) = self.unfinished().await? else { return Ok(Vec::new()) };
             let (identity, job) = (&self.node().identity, self.record(message_id).await?.value);
             let service = if job.service.is_empty() { &identity.service } else { &job.service };
-            let scope = StepsRecord::scope(&identity.namespace, service, &self.command, message_id);
+            let scope = identity.steps_scope(service, &self.command, message_id);
             let steps = VersionedRecord::<StepsRecord>::load(&self.node().stores.inbox, scope).await;
             let step =
                 |(name, at): (&str, Option<u64>)| JobStep { name: name.to_owned(), finished: at.map(time) };

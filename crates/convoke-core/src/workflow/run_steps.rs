@@ -393,7 +393,7 @@ impl Context {
 
     pub(crate) fn steps_scope(&self) -> String {
         let identity = &self.node_inner().identity;
-        StepsRecord::scope(&identity.namespace, &identity.service, &self.steps_owner(), self.id())
+        identity.steps_scope(&identity.service, &self.steps_owner(), self.id())
     }
 
     /// Returns `true` if the handler may run again for this message: it came from a stream, or holds a claim.

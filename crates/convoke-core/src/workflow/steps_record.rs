@@ -169,10 +169,6 @@ impl StoredStep {
 }
 
 impl StepsRecord {
-    pub(super) fn scope(namespace: &str, service: &str, owner: &str, message_id: Uuid) -> String {
-        format!("{namespace}:{service}:steps:{owner}:{message_id}")
-    }
-
     pub(super) fn finished(&self, name: &str) -> Option<&StoredStep> {
         self.0.get(name)
     }

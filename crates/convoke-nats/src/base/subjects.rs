@@ -4,7 +4,10 @@ use std::fmt;
 
 use convoke_core::{
     MessageKind,
-    backend::transport::{NodeIdentity, PARTITION_UNKEYED, PARTITIONS, ParkingKey, Subscription},
+    backend::{
+        scopes,
+        transport::{NodeIdentity, PARTITION_UNKEYED, PARTITIONS, ParkingKey, Subscription},
+    },
 };
 use uuid::Uuid;
 
@@ -67,7 +70,7 @@ impl StreamSource {
 }
 
 /// The most ranges that a group's partitions are divided into, and so the most nodes that share its keyed events.
-pub(crate) const RANGES: usize = 16;
+pub(crate) const RANGES: usize = scopes::RANGES;
 
 /// One of the equal parts of a group's partitions. It displays as it appears in the names of its consumers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,11 +92,9 @@ impl KeyRange {
     }
 }
 
-/// Ranges of different sizes never share a name, so no consumer continues at the position of other partitions.
 impl fmt::Display for KeyRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { index, of } = *self;
-        if of == RANGES { write!(f, "{index:02}") } else { write!(f, "{index}of{of}") }
+        f.write_str(&scopes::range_label(self.index, self.of))
     }
 }
 

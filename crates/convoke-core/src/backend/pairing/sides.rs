@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{SCOPE_SUFFIX, record::PairingRecord};
+use super::record::PairingRecord;
 use crate::{
     backend::{
         store::{InboxStore, StoreError, StoreErrorKind, VersionedRecord},
@@ -89,7 +89,7 @@ impl PairingSides {
         let broker = if capability.networked { Some(transport.pairing(namespace, service)?) } else { None };
         Some(Self {
             identity: identity.clone(),
-            scope: format!("{namespace}:{service}{SCOPE_SUFFIX}"),
+            scope: identity.pairing_scope(),
             names: [stores.idempotency.name(), capability.name],
             bound: 1 + usize::from(broker.is_some() && shares_work),
             is_shared: stores.idempotency.is_shared(),

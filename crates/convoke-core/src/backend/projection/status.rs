@@ -10,7 +10,10 @@ use uuid::Uuid;
 
 use super::{BROKER_MARK, KEEPER, KeptEvent, Place, ProjectionKey, ProjectionRecord, ProjectionStore};
 use crate::{
-    backend::store::{StoreError, StoreErrorKind},
+    backend::{
+        scopes,
+        store::{StoreError, StoreErrorKind},
+    },
     base::clock::{millis, unix_ms},
 };
 
@@ -100,7 +103,7 @@ impl ProjectionStatus {
 impl ProjectionAdmin {
     /// Creates a handle for the projections of this service.
     pub fn new(store: Arc<dyn ProjectionStore>, namespace: &str, service: &str) -> Self {
-        Self { store, scope: format!("{namespace}:{service}"), allowed: Ok(()) }
+        Self { store, scope: scopes::service(namespace, service), allowed: Ok(()) }
     }
 
     pub(crate) fn allowed(self, allowed: Result<(), String>) -> Self {

@@ -27,6 +27,7 @@ use crate::{
         dead_letter::Replay,
         projection::LOCAL_EPOCH,
         queue::{PAGE_MAX, QueueRow, RowQuery},
+        scopes,
         store::{Claim, ClaimHolder, ClaimKey, Claimed},
         transport::{Consume, ConsumeSpec, InFlightWindow, Position, Settled, Subscription, TransportError},
     },
@@ -372,7 +373,7 @@ impl QueueReader {
     }
 
     fn key(&self) -> ClaimKey {
-        ClaimKey { scope: format!("{}:@queue", self.bus.scope), key: self.queue.clone() }
+        ClaimKey { scope: scopes::queue_readers(&self.bus.scope), key: self.queue.clone() }
     }
 
     async fn take_lease(&mut self) -> Result<bool, BoxError> {

@@ -89,7 +89,7 @@ impl NodeCheckpoint {
     pub(super) fn new(node: &NodeShared) -> Self {
         let identity = &node.identity;
         Self {
-            scope: format!("{}:{}:{}", identity.namespace, identity.service, identity.node).into(),
+            scope: identity.checkpoint_scope().into(),
             ranges_written_min: RANGES_WRITTEN_MIN.max(node.config.in_flight_max.saturating_mul(2)),
             loading: tokio::sync::Mutex::default(),
             state: Mutex::default(),

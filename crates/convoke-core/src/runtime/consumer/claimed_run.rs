@@ -62,7 +62,7 @@ pub(super) async fn run_in_group(consumer: &ConsumerHandlers, group: &str, work:
     }
     let identity = &consumer.node.identity;
     let key = ClaimKey {
-        scope: format!("{}:{}:{group}:{}", identity.namespace, identity.service, work.title()),
+        scope: identity.group_scope(group, work.title()),
         key: work.arrived.incoming.envelope.id().to_string(),
     };
     work.note_end(ClaimedRun::new(consumer, work, true).run(key, 0).await)
@@ -109,10 +109,8 @@ pub(super) async fn run_replay(
             return WorkDone::Handled;
         }
     }
-    let key = ClaimKey {
-        scope: format!("{}:{}:{}:replay:{handler}", identity.namespace, identity.service, identity.node),
-        key: arrived.incoming.envelope.id().to_string(),
-    };
+    let key =
+        ClaimKey { scope: identity.replay_scope(handler), key: arrived.incoming.envelope.id().to_string() };
     ClaimedRun::new(consumer, work, false).run(key, 0).await
 }
 

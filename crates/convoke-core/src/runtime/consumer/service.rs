@@ -161,7 +161,7 @@ impl Consume for ConsumerService {
         let handlers = handlers.values().flatten().map(|server| &server.endpoint.info);
         let progress = Arc::new(GroupProgress::new(
             stores.inbox.clone(),
-            format!("{}:{}:{group}:progress:{part}", identity.namespace, identity.service),
+            identity.progress_scope(group, part),
             node.config.retention,
             handlers.map(|info| (info.name, info.title.to_string())).collect(),
             Box::new(move || pairing.as_ref().is_none_or(|pairing| pairing.is_paired())),

@@ -102,7 +102,7 @@ impl NodePauses {
         Arc::new(Self {
             home,
             subject,
-            scope: format!("{}:{}:@pauses", node.identity.namespace, node.identity.service),
+            scope: node.identity.pauses_scope(),
             handlers: handlers.iter().filter(can_pause).cloned().collect(),
             current: Mutex::default(),
             orders: Mutex::default(),

@@ -54,7 +54,7 @@ impl Projections {
         let Some(store) = store.filter(|_| !handlers.is_empty() || !kept.is_empty()) else {
             return Self::default();
         };
-        let scope = format!("{}:{}", node.identity.namespace, node.identity.service);
+        let scope = node.identity.service_scope();
         let is_local = node.transport.in_process().is_some();
         // Without a broker, the bus writes the history.
         let keepers: Vec<_> = kept.iter().filter(|_| !is_local).map(|kept| kept.name).collect();

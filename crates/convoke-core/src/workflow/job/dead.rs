@@ -3,12 +3,12 @@
 //! A job that has a claim keeps its error in its record. A job that was undecodable or invalid has neither, and claiming its
 //! key would block a corrected command. Its error is the outcome of a separate claim.
 use tracing::warn;
-use uuid::Uuid;
 
-use super::record::JobRecord;
+use super::{note::store_note, record::JobRecord};
 use crate::{
     backend::{
-        store::{Claim, ClaimHolder, ClaimKey, ClaimStatus, Claimed, StoreError, StoredOutcome},
+        scopes,
+        store::{ClaimKey, ClaimStatus, StoreError, StoredOutcome},
         transport::Incoming,
     },
     runtime::node::NodeInner,
@@ -39,7 +39,11 @@ pub(crate) async fn note_dead_letter(node: &NodeInner, job: &Incoming, stage: De
                 let mut record = JobRecord::load(node, command, message_id).await?;
                 record.update(|job| job.note(node, fence, &[], Some(&error))).await
             }
-            ClaimStatus::Absent => store_unclaimed_error(node, &key, id, &error).await,
+            ClaimStatus::Absent => {
+                // The error is kept for `retention`, so it expires before the outcome of a replay does.
+                let note = StoredOutcome { rejected: true, answer: error.clone().into() };
+                store_note(node, &scopes::dead_job(&key), note).await
+            }
             _ => Ok(()),
         }
     };
@@ -50,28 +54,8 @@ pub(crate) async fn note_dead_letter(node: &NodeInner, job: &Incoming, stage: De
 
 /// Returns the error of a job that was dead-lettered before it had a claim.
 pub(super) async fn unclaimed_error(node: &NodeInner, key: &ClaimKey) -> Result<Option<String>, StoreError> {
-    Ok(match node.stores.idempotency.look(&error_key(key)).await? {
+    Ok(match node.stores.idempotency.look(&scopes::dead_job(key)).await? {
         ClaimStatus::Done(outcome) => Some(String::from_utf8_lossy(&outcome.answer).into_owned()),
         _ => None,
     })
-}
-
-/// The error is kept for `retention`, so it expires before the outcome of a replay does.
-async fn store_unclaimed_error(
-    node: &NodeInner,
-    key: &ClaimKey,
-    message_id: Uuid,
-    error: &str,
-) -> Result<(), StoreError> {
-    let (store, key, owner) = (&node.stores.idempotency, error_key(key), Uuid::now_v7());
-    let claim = Claim { owner, message_id, fingerprint: 0, lease: node.config.lease };
-    if let Claimed::Owned { fence, .. } = store.claim(&key, claim).await? {
-        let outcome = StoredOutcome { rejected: true, answer: error.to_owned().into() };
-        store.complete(&key, ClaimHolder { owner, fence }, outcome, node.config.retention).await?;
-    }
-    Ok(())
-}
-
-fn error_key(key: &ClaimKey) -> ClaimKey {
-    ClaimKey { scope: format!("{}:dead-job", key.scope), key: key.key.clone() }
 }

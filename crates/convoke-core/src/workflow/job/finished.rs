@@ -4,12 +4,14 @@
 //! and a second one after its message's key. Of several workflows for one message key, that one names the first.
 use serde::{Deserialize, Serialize};
 use tracing::debug;
-use uuid::Uuid;
 
-use super::{UntypedJob, error::JobError};
+use super::{UntypedJob, error::JobError, note::store_note};
 use crate::{
     BoxError,
-    backend::store::{Claim, ClaimHolder, ClaimKey, ClaimStatus, Claimed, StoredOutcome, VersionedRecord},
+    backend::{
+        scopes,
+        store::{ClaimKey, ClaimStatus, StoredOutcome, VersionedRecord},
+    },
     message::{caller::CALLER_HEADER, codec::fingerprint, envelope::Envelope},
     runtime::{context::Context, node::NodeInner},
     workflow::steps_record::StepsRecord,
@@ -61,16 +63,10 @@ impl FinishedWorkflow {
 
     /// The job's outcome is stored already, so a failure loses only this account of it.
     pub(in crate::workflow) async fn store(&self, node: &NodeInner) {
-        let (store, owner) = (&node.stores.idempotency, Uuid::now_v7());
         let stored = async {
             let outcome = StoredOutcome { rejected: false, answer: serde_json::to_vec(self)?.into() };
             for key in &self.claims {
-                let claim = Claim { owner, message_id: owner, fingerprint: 0, lease: node.config.lease };
-                if let Claimed::Owned { fence, .. } = store.claim(key, claim).await? {
-                    store
-                        .complete(key, ClaimHolder { owner, fence }, outcome.clone(), node.config.retention)
-                        .await?;
-                }
+                store_note(node, key, outcome.clone()).await?;
             }
             Ok::<_, BoxError>(())
         };
@@ -94,7 +90,7 @@ impl UntypedJob {
     pub(crate) async fn shown_steps(&self) -> Result<Vec<FinishedStep>, JobError> {
         let Some(message_id) = self.unfinished().await? else { return Ok(Vec::new()) };
         let (identity, inbox) = (&self.node().identity, &self.node().stores.inbox);
-        let scope = StepsRecord::scope(&identity.namespace, &identity.service, &self.command, message_id);
+        let scope = identity.steps_scope(&identity.service, &self.command, message_id);
         Ok(shown_steps(&VersionedRecord::load(inbox, scope).await.map_err(JobError::of_store)?.value))
     }
 }
@@ -131,5 +127,5 @@ impl NodeInner {
 /// The key is hashed, because a message's key can be long and contain any character.
 fn claim_of(node: &NodeInner, command: &str, tenant: Option<&str>, key: &str) -> ClaimKey {
     let claim = node.command_claim(command, tenant, format!("{:032x}", fingerprint("key", key.as_bytes())));
-    ClaimKey { scope: format!("{}:finished-steps", claim.scope), ..claim }
+    scopes::finished_steps(claim)
 }

@@ -68,7 +68,7 @@ impl Default for JobRecord {
 impl JobRecord {
     /// Like a claim's scope, it leaves the service out.
     pub(in crate::workflow) fn scope(node: &NodeInner, command: &str, message_id: Uuid) -> String {
-        format!("{}:job:{command}:{message_id}", node.identity.namespace)
+        node.identity.job_scope(command, message_id)
     }
 
     pub(in crate::workflow) async fn load(

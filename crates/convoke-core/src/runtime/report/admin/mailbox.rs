@@ -14,6 +14,7 @@ use crate::{
     backend::{
         format::RecordFormat,
         report::NodeInspector,
+        scopes,
         store::{InboxStore, RecordContent, StoreError, VersionedRecord},
     },
     base::clock::{millis, unix_ms},
@@ -59,7 +60,7 @@ impl RecordContent for MailboxRecord {
 impl JobMailbox {
     /// Returns the mailbox of a service.
     pub fn new(store: Arc<dyn InboxStore>, namespace: &str, service: &str) -> Self {
-        Self { store, scope: format!("{namespace}:{service}:@requests") }
+        Self { store, scope: scopes::requests(namespace, service) }
     }
 
     /// Sends a request to one node, and returns its reply.

@@ -253,7 +253,7 @@ impl<'a> ErasurePass<'a> {
     async fn history(&mut self) -> Result<u64, BoxError> {
         let store = self.node.stores.outbox.as_ref().and_then(|outbox| outbox.projections());
         let Some(store) = store else { return Ok(0) };
-        let scope = format!("{}:{}", self.node.identity.namespace, self.node.identity.service);
+        let scope = self.node.identity.service_scope();
         let (search, mut count) = (KeySearch::new(self.node, self.tenant, self.key), 0);
         let own = tenant_key(self.tenant, self.key.to_owned());
         let keys = [Some(&*own), self.tenant.map(|_| self.key)].into_iter().flatten();

@@ -7,13 +7,12 @@ use crate::{
     BoxError,
     backend::{
         projection::{LOCAL_EPOCH, Place, ProjectionKey, ProjectionRecord},
+        scopes::{RANGES, range_label},
         store::{ClaimKey, ClaimStatus, VersionedRecord},
         transport::{Incoming, PARTITIONS, ProgressRecord, StreamMark, partition_of},
     },
 };
 
-/// The numbers of ranges into which a group's partitions can be divided. Each range has a record of progress.
-const RANGE_COUNTS: [u8; 5] = [16, 8, 4, 2, 1];
 /// The group that stores events for workflows, which are shown as jobs instead.
 const WAITS: &str = "waits";
 
@@ -42,8 +41,9 @@ impl PageSearch<'_> {
     }
 
     async fn in_group(&self, group: &str, handler: &str, event: &Incoming) -> Result<&'static str, BoxError> {
-        let (stores, scope) = (&self.search.node.stores, format!("{}:{group}", self.scope()));
-        let claim = ClaimKey { scope: format!("{scope}:{handler}"), key: event.envelope.id().to_string() };
+        let (stores, identity) = (&self.search.node.stores, &self.search.node.identity);
+        let claim =
+            ClaimKey { scope: identity.group_scope(group, handler), key: event.envelope.id().to_string() };
         match stores.idempotency.look(&claim).await? {
             ClaimStatus::Done(_) => return Ok("handled"),
             ClaimStatus::Held { .. } => return Ok("running"),
@@ -55,14 +55,10 @@ impl PageSearch<'_> {
         else {
             return Ok(UNKNOWN);
         };
-        for count in RANGE_COUNTS {
-            let index = partition_of(self.search.key) / (PARTITIONS / count);
-            let range =
-                if count == RANGE_COUNTS[0] { format!("{index:02}") } else { format!("{index}of{count}") };
-            let record =
-                VersionedRecord::<ProgressRecord>::load(&stores.inbox, format!("{scope}:progress:{range}"))
-                    .await?
-                    .value;
+        for count in (0..=RANGES.ilog2()).map(|halved| RANGES >> halved) {
+            let index = usize::from(partition_of(self.search.key)) * count / usize::from(PARTITIONS);
+            let scope = identity.progress_scope(group, &range_label(index, count));
+            let record = VersionedRecord::<ProgressRecord>::load(&stores.inbox, scope).await?.value;
             if record.is_in_epoch(position.epoch)
                 && record.has_handled(&event.name, handler, StreamMark::new(position, stored))
             {
@@ -76,7 +72,9 @@ impl PageSearch<'_> {
     async fn in_projection(&self, name: &str, event: &Incoming) -> Result<&'static str, BoxError> {
         let store = self.search.node.stores.outbox.as_ref().and_then(|outbox| outbox.projections());
         let Some((store, place)) = store.zip(event.position.map(Place::from)) else { return Ok(UNKNOWN) };
-        let Some(stored) = store.load(&ProjectionKey::new(self.scope(), name)).await? else {
+        let Some(stored) =
+            store.load(&ProjectionKey::new(self.search.node.identity.service_scope(), name)).await?
+        else {
             return Ok(UNKNOWN);
         };
         let record = ProjectionRecord::decode(&stored)?;
@@ -88,10 +86,5 @@ impl PageSearch<'_> {
             false if record.obstacle.is_some() => "waiting, because the projection has stopped",
             false => "waiting",
         })
-    }
-
-    fn scope(&self) -> String {
-        let identity = &self.search.node.identity;
-        format!("{}:{}", identity.namespace, identity.service)
     }
 }
