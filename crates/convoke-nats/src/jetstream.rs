@@ -3,6 +3,7 @@ pub(crate) mod api;
 pub(crate) mod clock;
 pub(crate) mod consumer_limits;
 pub(crate) mod consumers;
+pub(crate) mod continuity;
 pub(crate) mod declare;
 pub(crate) mod diff;
 pub(crate) mod dry_run;

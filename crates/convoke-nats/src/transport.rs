@@ -28,7 +28,7 @@ use convoke_core::{
         transport::{
             BrokerPauses, Cancellation, Capability, Consume, ConsumeSpec, DelayedCommand, DelayedPage,
             EventRange, EventReader, LeaveReport, NodeIdentity, Outgoing, ReadEvent, Receipt, Response,
-            Serve, ServeSpec, TransportError, TransportErrorKind, TransportHealth,
+            ResumePoint, Serve, ServeSpec, TransportError, TransportErrorKind, TransportHealth,
         },
     },
     codec::Codec,
@@ -489,6 +489,13 @@ impl convoke_core::backend::transport::Transport for Transport {
     }
     fn event_range(&self, deadline: Instant) -> BoxFuture<'_, Result<EventRange, TransportError>> {
         Box::pin(self.confirmed_range(deadline))
+    }
+    fn first_lost(
+        &self,
+        known: ResumePoint,
+        by: Instant,
+    ) -> BoxFuture<'_, Result<Option<u64>, TransportError>> {
+        Box::pin(self.lost_from(known, by))
     }
     fn last_event<'a>(
         &'a self,

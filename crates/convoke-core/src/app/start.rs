@@ -51,6 +51,7 @@ use crate::{
         singleton::{self, SingletonTask},
     },
     schedule::{self, ScheduledHandler},
+    workflow::{QueueWatch, WaitTimers},
 };
 
 /// An app that passed the wiring checks and has not connected yet.
@@ -184,6 +185,7 @@ impl Built {
             health_checks,
             last_fine: LastFine::default(),
             backlogs: NodeBacklogs::default(),
+            queue_watch: QueueWatch::default(),
         });
         let prepared = prepare_stores(&inner, &self.groups, preparation).await;
         let mut pairing = prepared.inspect_err(|_| inner.transport.abandon())?;
@@ -245,7 +247,10 @@ fn pairing(
         || consumers.iter().any(|one| matches!(one.0, Subscription::Jobs | Subscription::Group(_)));
     let mut sides = PairingSides::new(&node.identity, &node.stores, &*node.transport, shares_work)?;
     sides.needs_one_store = needs_one_store;
-    Some(PairingGuard::new(sides, node.problems.clone()))
+    let jobs = consumers.iter().filter(|one| one.0 == Subscription::Jobs);
+    let commands = jobs.flat_map(|one| one.1.keys().copied()).collect();
+    let timers = WaitTimers { transport: node.transport.clone(), commands };
+    Some(PairingGuard::new(sides, timers, node.problems.clone()))
 }
 
 type Preparation = BoxFuture<'static, Result<(), Error>>;

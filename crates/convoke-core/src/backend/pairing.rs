@@ -21,7 +21,7 @@ use crate::{
         start_error::Error,
     },
 };
-pub(crate) use sides::{ANSWER_WAIT, CHECK_EVERY, Pair, PairingSides, Unpaired};
+pub(crate) use sides::{ANSWER_WAIT, CHECK_EVERY, Pair, PairingChange, PairingSides, Unpaired};
 
 /// A broker's side of one service's pairing, which [`Transport::pairing`] returns.
 pub struct BrokerPairing {
@@ -78,8 +78,8 @@ pub async fn adopt(
     }
     sides.is_adopting = true;
     match sides.settle(None, drop).await {
-        Ok((_, replaced)) => Ok(replaced),
+        Ok((_, replaced)) => Ok(replaced.map(|change| change.text)),
         Err(Unpaired::Failed(error)) => Err(failed(&error)),
-        Err(Unpaired::Rejected(text)) => Err(Error::start(text)),
+        Err(Unpaired::Rejected(PairingChange { text, .. })) => Err(Error::start(text)),
     }
 }

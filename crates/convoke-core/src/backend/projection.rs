@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::{store::StoreError, transport::Position};
 use crate::BoxFuture;
 
-pub(crate) use record::{BROKER_MARK, KEEPER, Obstacle, Place, ProjectionRecord, counted_gaps};
+pub(crate) use record::{BROKER_MARK, EpochAlias, KEEPER, Obstacle, Place, ProjectionRecord, counted_gaps};
 pub use status::{ProjectionAdmin, ProjectionStatus};
 
 /// The epoch of events that [`ProjectionStore::append`] numbers. No stream has it.

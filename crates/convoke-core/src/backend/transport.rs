@@ -309,6 +309,17 @@ pub trait Transport: Any + Send + Sync {
         let _ = deadline;
         unsupported("this transport does not report the end of its stream")
     }
+    /// Returns the first `known` sequence number that no longer means the same event, because the stream was restored or recreated.
+    ///
+    /// The default compares only the epoch. Implement it if a stream's epoch can change while its events stay. A wrapper
+    /// forwards this method.
+    fn first_lost(
+        &self,
+        known: ResumePoint,
+        by: Instant,
+    ) -> BoxFuture<'_, Result<Option<u64>, TransportError>> {
+        Box::pin(async move { Ok((self.event_range(by).await?.epoch != known.next.epoch).then_some(1)) })
+    }
     /// Returns the sequence number of the newest event that the stream holds under one of these names, or 0. Like
     /// [`event_range`](Self::event_range), it sees every event whose `publish` has returned.
     fn last_event<'a>(

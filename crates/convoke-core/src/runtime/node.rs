@@ -36,6 +36,7 @@ use crate::{
         projection::Projections,
         shared::NodeShared,
     },
+    workflow::QueueWatch,
 };
 
 pub(crate) use activity::NodeActivity;
@@ -56,6 +57,7 @@ pub(crate) struct NodeInner {
     pub(crate) failing: FailingHandlers,
     pub(crate) gaps: StreamGaps,
     pub(crate) backlogs: NodeBacklogs,
+    pub(crate) queue_watch: QueueWatch,
     /// Handlers of commands and queries, by wire name.
     pub(crate) endpoints: HashMap<&'static str, Arc<HandlerEndpoint>>,
     pub(crate) leases: Arc<Leases>,

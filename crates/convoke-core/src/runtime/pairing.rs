@@ -1,5 +1,12 @@
 //! Keeps a node from claiming keys and relaying the outbox unless its store and its broker belong together.
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use futures_util::future::join_all;
 use tokio::{
@@ -11,24 +18,33 @@ use tracing::{error, info, warn};
 
 use crate::{
     backend::{
-        pairing::{ANSWER_WAIT, CHECK_EVERY, Pair, PairingSides, Unpaired},
+        pairing::{ANSWER_WAIT, CHECK_EVERY, Pair, PairingChange, PairingSides, Unpaired},
         store::{StoreError, StoreErrorKind},
     },
     base::{backoff::Backoff, recent_problems::Shown, sync::Mutex},
     message::start_error::Error,
     runtime::problems::{Dependency, NodeProblems, ProblemCode, Subject},
+    workflow::WaitTimers,
 };
 
 /// How long a starting node waits for the records. If a server is slower, the check continues in the background.
 const START_WAIT: Duration = Duration::from_secs(2);
 /// The pauses while the store or the broker is unavailable.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
-/// How long health shows that a pairing was replaced, or that the store was emptied.
+/// How long health shows that a pairing was replaced, or that a side was emptied.
 const SHOWN_FOR: Duration = Duration::from_hours(1);
+
+const NEW_STORE: &str = ". Without the previous store's records, old keys run again, and unpublished messages are lost. The \
+    broker still has the old events and jobs, so empty it too if you are resetting a development setup";
+const NEW_BROKER: &str = ". Without the previous broker's data, its events, jobs and the timers of waiting workflows are lost. \
+    To restart such a workflow, enqueue its command again with the same key and payload";
 
 /// The state of a node's pairing.
 pub(crate) struct PairingGuard {
     sides: PairingSides,
+    timers: WaitTimers,
+    /// True once the node has logged that its store lacks records.
+    pub(crate) is_loss_logged: Arc<AtomicBool>,
     standing: watch::Sender<Standing>,
     /// The pair under which the node has been running.
     known: Mutex<Option<Pair>>,
@@ -50,10 +66,12 @@ enum Standing {
 }
 
 impl PairingGuard {
-    pub(crate) fn new(sides: PairingSides, problems: Arc<NodeProblems>) -> Arc<Self> {
+    pub(crate) fn new(sides: PairingSides, timers: WaitTimers, problems: Arc<NodeProblems>) -> Arc<Self> {
         let standing = watch::Sender::new(Standing::Unchecked(unchecked(&"no response yet")));
         Arc::new(Self {
             sides,
+            timers,
+            is_loss_logged: Arc::default(),
             standing,
             known: Mutex::default(),
             wanted: Notify::new(),
@@ -69,7 +87,7 @@ impl PairingGuard {
         // After either timeout, the task decides later, and the node is not ready until then.
         let _ = timeout(START_WAIT, standing.changed()).await;
         let decided = standing.wait_for(|standing| !matches!(standing, Standing::Contested(_)));
-        let _ = timeout(ANSWER_WAIT + START_WAIT, decided).await;
+        let _ = timeout(ANSWER_WAIT + 2 * START_WAIT, decided).await;
         self.failure().map_or(Ok(task), |text| Err(Error::start(text)))
     }
 
@@ -109,10 +127,16 @@ impl PairingGuard {
             let known = *self.known.lock();
             match self.sides.settle(known, &contested).await {
                 Ok((pair, replaced)) => {
-                    self.report(
-                        replaced,
-                        known.is_some_and(|known| known.store_created != pair.store_created),
-                    );
+                    if let Some(change) = replaced {
+                        let problem =
+                            format!("took over from another pairing: {}", self.explain(change).await);
+                        warn!(problem, "the service has another store or broker than before");
+                        self.report(problem);
+                    } else if let Some(change) = known.and_then(|known| pair.emptied_since(known)) {
+                        let problem = self.explain(change).await;
+                        error!(problem, "a server has lost the service's data");
+                        self.report(problem);
+                    }
                     *self.known.lock() = Some(pair);
                     self.standing.send_replace(Standing::Paired);
                     backoff.reset();
@@ -126,7 +150,8 @@ impl PairingGuard {
                     });
                     let _ = timeout(backoff.next_pause(), self.wanted.notified()).await; // either ends the pause
                 }
-                Err(Unpaired::Rejected(problem)) => {
+                Err(Unpaired::Rejected(change)) => {
+                    let problem = self.explain(change).await;
                     error!(problem, "the store and the broker do not belong together; the node must stop");
                     self.standing.send_replace(Standing::Rejected(problem));
                     return;
@@ -135,20 +160,28 @@ impl PairingGuard {
         }
     }
 
-    fn report(&self, replaced: Option<String>, is_emptied: bool) {
-        let problem = if let Some(conflict) = replaced {
-            warn!(conflict, "took over from another pairing of store and broker; old keys may run again");
-            format!(
-                "took over from another pairing, so old keys may run again or messages may be missing: {conflict}"
-            )
-        } else if is_emptied {
-            const EMPTIED: &str =
-                "the store was emptied or replaced; old keys run again, and unpublished messages are lost";
-            error!("{EMPTIED}");
-            EMPTIED.to_owned()
-        } else {
-            return;
-        };
+    /// Adds the consequences to the description of a change.
+    async fn explain(
+        &self,
+        PairingChange { mut text, has_new_store, has_new_broker }: PairingChange,
+    ) -> String {
+        if has_new_store {
+            self.is_loss_logged.store(true, Ordering::Relaxed);
+            text += NEW_STORE;
+            match self.timers.count().await {
+                (0, true) => {}
+                (count, is_all) => {
+                    let at_least = if is_all { "" } else { "at least " };
+                    text = format!(
+                        "{text}. Waiting workflows that are stranded, and become dead letters at their timeouts: {at_least}{count}"
+                    );
+                }
+            }
+        }
+        if has_new_broker { text + NEW_BROKER } else { text }
+    }
+
+    fn report(&self, problem: String) {
         self.problems.report(Subject::Pairing, (ProblemCode::PairingChanged, problem), Shown::For(SHOWN_FOR));
     }
 

@@ -188,7 +188,7 @@ impl Projection {
                 let end = Place { epoch: LOCAL_EPOCH, sequence };
                 return Ok(Horizon { end, needed: end, dropped: 0 });
             }
-            let reached = self.known.borrow().position;
+            let reached = self.known.borrow().stream_position();
             Horizon::of_stream(node, &self.names, (reached, previous), deadline).await
         };
         let Horizon { needed, dropped, .. } = self.barrier.pass(node, deadline, look).await?;
@@ -196,8 +196,8 @@ impl Projection {
         let needed = Place { sequence: needed.sequence.max(dropped), ..needed };
         let is_fresh = |record: &ProjectionRecord| {
             record.has_caught_up
-                && record.position.epoch == needed.epoch
-                && record.position >= needed
+                && record.stream_position().epoch == needed.epoch
+                && record.position.sequence >= needed.sequence
                 && !record.obstacle.as_ref().is_some_and(|obstacle| obstacle.is_gap)
         };
         let (mut known, mut backoff) = (self.known.subscribe(), POLL_BACKOFF);

@@ -72,6 +72,7 @@ impl Context {
         for (name, value) in kept.chain([(FIRST_RUN, &*first_run)]).chain(header) {
             envelope.headers.insert(name, value).map_err(Fault::new)?;
         }
+        self.note_stored_steps(&mut envelope);
         let (kind, partition) = (MessageKind::Command, PARTITION_UNKEYED);
         Ok(Outgoing { name: self.name(), kind, partition, payload: incoming.payload.clone(), envelope })
     }

@@ -4,6 +4,7 @@ mod dead;
 mod error;
 pub(super) mod finished;
 mod keyed;
+mod lost_timer;
 mod note;
 pub(super) mod record;
 mod retry;
@@ -35,6 +36,7 @@ use cancellation::UNCHECKED_MAX;
 pub(crate) use dead::{DeadStage, note_dead_letter};
 pub use error::{JobError, JobErrorKind};
 pub(crate) use keyed::KeyUse;
+pub(crate) use lost_timer::QueueWatch;
 use record::JobRecord;
 pub use retry::FailedAttempt;
 pub(crate) use retry::RetryCopy;
@@ -138,6 +140,9 @@ impl UntypedJob {
         self.in_time(async {
             let (key, claim) = self.look().await?;
             match claimed_state(self.node(), &self.command, &key, claim).await.map_err(JobError::of_store)? {
+                JobState::Waiting { waits, is_cancelled, .. } if self.has_lost_timer(&waits).await? => {
+                    Ok(JobState::GaveUp { error: lost_timer::LOST.to_owned(), is_cancelled })
+                }
                 JobState::Unknown => self.unclaimed_state(&key).await,
                 state => Ok(state),
             }

@@ -43,6 +43,8 @@ const ERROR_CHARS_MAX: usize = 256;
 pub(crate) struct RunSteps {
     /// The fingerprint of the message, if it is an enqueued command.
     pub(super) job_fingerprint: Option<u128>,
+    /// True if the store had no claim of the job before this one.
+    pub(super) is_first_claim: bool,
     /// When the job's first claim was requested, or its record was last checked. No unseen cancellation is older.
     pub(super) checked_at: Mutex<Option<Instant>>,
     pub(super) trail: Mutex<StepTrail>,
@@ -108,7 +110,12 @@ pub(super) struct NoAnswer {
 
 impl RunSteps {
     pub(crate) fn of_job(fingerprint: u128, first_claimed: Option<Instant>) -> Self {
-        Self { job_fingerprint: Some(fingerprint), checked_at: Mutex::new(first_claimed), ..Self::default() }
+        Self {
+            job_fingerprint: Some(fingerprint),
+            is_first_claim: first_claimed.is_some(),
+            checked_at: Mutex::new(first_claimed),
+            ..Self::default()
+        }
     }
 
     /// Begins a new attempt in the same context, which takes the same steps again.
@@ -120,6 +127,19 @@ impl RunSteps {
     /// The name of the transaction step that is being polled.
     pub(crate) fn staging_step(&self) -> Option<Arc<str>> {
         self.staging_step.lock().clone()
+    }
+
+    /// Reads the cached record, if the store is known to have all of it.
+    pub(super) fn with_confirmed<T>(&self, read: impl FnOnce(&StepsRecord) -> T) -> Option<T> {
+        let cached = self.cached.try_lock().ok()?;
+        cached
+            .as_ref()
+            .filter(|cached| cached.state == CacheState::Current)
+            .map(|cached| read(&cached.record.value))
+    }
+
+    pub(super) async fn unload(&self) {
+        *self.cached.lock().await = None;
     }
 
     /// Reads the cached record after the attempt has ended, if it may be stored.

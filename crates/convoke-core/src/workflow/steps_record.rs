@@ -219,6 +219,11 @@ impl StepsRecord {
         ids.chain(legacy).collect()
     }
 
+    /// The number of finished steps other than waits. It never falls.
+    pub(super) fn results(&self) -> usize {
+        self.steps().filter(|(name, _)| !name.starts_with(WAIT_PREFIX)).count()
+    }
+
     pub(super) fn has_waited(&self) -> bool {
         self.0.keys().any(|name| name.starts_with(WAIT_PREFIX))
     }

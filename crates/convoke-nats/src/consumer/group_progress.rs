@@ -304,9 +304,15 @@ impl ProgressKeeper<'_> {
         let (consumer, mut lost_from) = (self.consumer, None);
         if let Some(newest) = record.newest() {
             let stream = consumer.events().info().await.map_err(|error| consumer.failed(&error))?;
-            let lost =
-                consumer.confirmed_loss(&stream, ResumePoint::new(newest.position, Some(newest))).await;
+            let lost = consumer
+                .events()
+                .confirmed_loss(&stream, ResumePoint::new(newest.position, Some(newest)))
+                .await;
             lost_from = lost.map_err(|error| consumer.failed(&error))?;
+            // An event that has expired is no evidence of a loss.
+            if let Some(from) = lost_from.filter(|_| newest.position.sequence >= stream.first_kept()) {
+                consumer.consume.notice(StreamNotice::Gap(StreamGap::Rewound { from }));
+            }
         } else {
             // The stream was empty at the last save, so nothing shows whether its positions still mean the same events.
             record.forget_from(1);
@@ -316,7 +322,7 @@ impl ProgressKeeper<'_> {
         }
         if record.serial == 0 {
             record.floor = info.next_unacknowledged();
-            if is_behind {
+            if is_behind && self.progress.is_first_loss() {
                 warn!(
                     consumer = self.name,
                     "the store has no record of a group's progress; if it has lost work, run `convoke group rewind`"

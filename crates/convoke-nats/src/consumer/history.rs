@@ -1,17 +1,12 @@
 //! Checks at each attach that the event stream still holds what the consumer has read, and what it has yet to read.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use convoke_core::backend::transport::{Position, ResumePoint, StreamGap, StreamMark, StreamNotice};
 
 use super::{ConsumerCursor, EventConsumer};
 use crate::{
     base::error::Error,
-    jetstream::{api::ApiError, declare::StreamInfo, event_index::EventIndex},
+    jetstream::{continuity::last_known, declare::StreamInfo, event_index::EventIndex},
 };
-
-/// How long a replicated stream gets to show that it has not lost events. A new leader may still be applying its log.
-const CONFIRM_LOSS_AFTER: Duration = Duration::from_secs(1);
 
 impl ConsumerCursor {
     /// What this process has read. `None` before the first attach.
@@ -40,7 +35,8 @@ impl EventConsumer {
         cursor: &mut ConsumerCursor,
     ) -> Result<Option<u64>, Error> {
         let Some(known) = known else { return Ok(None) };
-        let lost_from = self.confirmed_loss(stream, known).await.map_err(|error| self.failed(&error))?;
+        let lost_from =
+            self.events().confirmed_loss(stream, known).await.map_err(|error| self.failed(&error))?;
         if lost_from.is_none() && stream.epoch() == known.next.epoch {
             return Ok(None);
         }
@@ -51,39 +47,6 @@ impl EventConsumer {
         self.consume.notice(StreamNotice::Replaced(Position { epoch: stream.epoch(), sequence: from }));
         cursor.last_seen = cursor.last_seen.map(|last| last.min(from - 1));
         Ok(Some(from))
-    }
-
-    pub(super) async fn confirmed_loss(
-        &self,
-        stream: &StreamInfo,
-        known: ResumePoint,
-    ) -> Result<Option<u64>, ApiError> {
-        let lost_from = self.loss(stream, known).await?;
-        let is_replicated = stream.config["num_replicas"].as_u64().is_some_and(|replicas| replicas > 1);
-        if lost_from.is_none() || !is_replicated || stream.epoch() != known.next.epoch {
-            return Ok(lost_from);
-        }
-        tokio::time::sleep(CONFIRM_LOSS_AFTER).await;
-        self.loss(&self.events().info().await?, known).await
-    }
-
-    /// The first known sequence number whose event the stream no longer has at its end.
-    async fn loss(&self, stream: &StreamInfo, known: ResumePoint) -> Result<Option<u64>, ApiError> {
-        // `nats stream restore` can give the same events a new creation time. A recreated stream has only newer events.
-        let seen = known.newest.map_or(UNIX_EPOCH + Duration::from_nanos(stream.epoch()), |mark| mark.stored);
-        if stream.epoch() != known.next.epoch && stream.oldest().is_none_or(|oldest| oldest > seen) {
-            return Ok(Some(1));
-        }
-        let end = stream.state.last_seq + 1;
-        let Some(StreamMark { position: Position { sequence, .. }, stored, .. }) = known.newest else {
-            return Ok((end <= last_known(known)).then_some(end));
-        };
-        let events = self.events();
-        let is_overwritten = |(found, at)| found == sequence && at > stored;
-        if sequence < end && !events.next(sequence).await?.is_some_and(is_overwritten) {
-            return Ok(None);
-        }
-        events.first_after(stored, stream.first_kept()..end.min(sequence)).await.map(Some)
     }
 
     /// Returns where to start a consumer that has settled everything before `next`, and reports a gap before that.
@@ -112,8 +75,4 @@ impl EventConsumer {
         }
         Ok(next.max(stream.first_kept()))
     }
-}
-
-fn last_known(known: ResumePoint) -> u64 {
-    known.newest.map_or(0, |mark| mark.position.sequence).max(known.next.sequence.saturating_sub(1))
 }

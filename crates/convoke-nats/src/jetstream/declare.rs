@@ -80,7 +80,7 @@ pub(crate) struct StreamState {
 }
 
 impl StreamInfo {
-    /// Tells it from one that was made in its place.
+    /// The creation time. It can change although the stream has the same events.
     pub(crate) fn epoch(&self) -> u64 {
         let created = async_nats::datetime::parse_rfc3339(&self.created).ok();
         created.and_then(|at| u64::try_from(at.unix_timestamp_nanos()).ok()).unwrap_or_default()

@@ -5,7 +5,8 @@ use std::time::Duration;
 use convoke_core::backend::{
     backoff::Backoff,
     transport::{
-        EventRange, EventReader, Incoming, Payload, Position, ReadEvent, TransportError, TransportErrorKind,
+        EventRange, EventReader, Incoming, Payload, Position, ReadEvent, ResumePoint, TransportError,
+        TransportErrorKind,
     },
 };
 use futures_util::future::try_join_all;
@@ -17,6 +18,7 @@ use crate::{
     consumer::PositionReader,
     jetstream::{
         api::ApiError,
+        declare::StreamInfo,
         event_index::EventIndex,
         stream_reader::{StoredMessage, StreamReader},
     },
@@ -30,11 +32,27 @@ const LOOKUPS_MAX: usize = 16;
 
 impl Transport {
     pub(super) async fn confirmed_range(&self, deadline: Instant) -> Result<EventRange, TransportError> {
+        let stream = self.confirmed_stream(deadline).await?;
+        let mut range = EventRange::new(stream.epoch(), stream.first_kept(), stream.state.last_seq);
+        range.last_stored = stream.newest().map(|(_, stored)| stored);
+        Ok(range)
+    }
+
+    pub(super) async fn lost_from(
+        &self,
+        known: ResumePoint,
+        deadline: Instant,
+    ) -> Result<Option<u64>, TransportError> {
+        let stream = self.confirmed_stream(deadline).await?;
+        by(deadline, self.event_index()?.confirmed_loss(&stream, known)).await
+    }
+
+    async fn confirmed_stream(&self, deadline: Instant) -> Result<StreamInfo, TransportError> {
         let (events, mut backoff) = (self.event_index()?, LEADER_BACKOFF);
         loop {
             let stream = by(deadline, events.info()).await?;
             if stream.is_from_confirmed_leader() {
-                return Ok(EventRange::new(stream.epoch(), stream.first_kept(), stream.state.last_seq));
+                return Ok(stream);
             }
             let pause = backoff.next_pause();
             if Instant::now() + pause >= deadline {

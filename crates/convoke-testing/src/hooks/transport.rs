@@ -10,7 +10,7 @@ use convoke_core::{
         transport::{
             BrokerPauses, Cancellation, Capability, Consume, ConsumeSpec, DelayedCommand, DelayedPage,
             EventRange, EventReader, LeaveReport, NodeIdentity, Outgoing, ParkingStore, ReadEvent, Receipt,
-            Response, Serve, ServeSpec, Transport, TransportError, TransportHealth,
+            Response, ResumePoint, Serve, ServeSpec, Transport, TransportError, TransportHealth,
         },
     },
     dead_letter::{DeadLetter, DeadLetters},
@@ -135,6 +135,9 @@ impl<H: Hooks> Transport for Hooked<dyn Transport, H> {
     }
     fn event_range(&self, deadline: Instant) -> Call<'_, EventRange> {
         self.inner.event_range(deadline)
+    }
+    fn first_lost(&self, known: ResumePoint, by: Instant) -> Call<'_, Option<u64>> {
+        self.inner.first_lost(known, by)
     }
     fn last_event<'a>(&'a self, names: &'a [&'static str], deadline: Instant) -> Call<'a, u64> {
         self.inner.last_event(names, deadline)

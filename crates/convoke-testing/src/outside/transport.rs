@@ -11,7 +11,8 @@ use convoke_core::{
         transport::{
             BrokerPauses, Cancellation, Capability, Consume, ConsumeSpec, DelayedCommand, DelayedPage,
             EventRange, EventReader, LeaveReport, NodeIdentity, Outgoing, ParkingStore, ReadEvent, Receipt,
-            Response, Serve, ServeSpec, Subscription, Transport, TransportError, TransportHealth,
+            Response, ResumePoint, Serve, ServeSpec, Subscription, Transport, TransportError,
+            TransportHealth,
         },
     },
     dead_letter::{DeadLetter, DeadLetters},
@@ -217,6 +218,13 @@ impl Transport for OutsideTransport {
     }
     fn event_range(&self, by: Instant) -> BoxFuture<'_, Result<EventRange, TransportError>> {
         Box::pin(self.life.try_call("event range", Some(by), self.inner.event_range(by)))
+    }
+    fn first_lost(
+        &self,
+        known: ResumePoint,
+        by: Instant,
+    ) -> BoxFuture<'_, Result<Option<u64>, TransportError>> {
+        Box::pin(self.life.try_call("compare events", Some(by), self.inner.first_lost(known, by)))
     }
     fn last_event<'a>(
         &'a self,

@@ -9,6 +9,7 @@ mod identity;
 mod job_answers;
 mod job_handles;
 mod lab;
+mod lost_steps;
 mod model;
 mod outages;
 mod overlaps;

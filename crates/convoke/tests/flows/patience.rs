@@ -24,7 +24,7 @@ async fn start_shipping(lab: &Lab, node: &str, is_frozen: bool) -> Node {
     app.on(lab.place.another_node(), lab.stores.clone()).start().await.unwrap()
 }
 
-async fn shipped(cx: &Context, _: &World) -> Ended {
+pub(crate) async fn shipped(cx: &Context, _: &World) -> Ended {
     let Ok(()) = cx.call(Ship(1)).await?;
     Ok("shipped".into())
 }

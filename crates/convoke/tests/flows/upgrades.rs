@@ -49,7 +49,7 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     Codec::MessagePack.decode(bytes, &Limits::default()).ok()
 }
 
-fn steps_scope() -> String {
+pub(crate) fn steps_scope() -> String {
     format!("convoke:lab:steps:lab.flow.v1:{JOB_ID}")
 }
 

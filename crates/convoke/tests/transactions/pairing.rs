@@ -364,6 +364,39 @@ async fn a_node_takes_over_a_store_whose_nodes_have_ended_and_says_so() {
     .await;
 }
 
+#[derive(Debug, Clone, Serialize, Deserialize, Command)]
+#[command(name = "pairing.await.v1")]
+struct AwaitPost(i64);
+
+#[handler]
+async fn await_post(AwaitPost(number): AwaitPost, cx: &Context) -> Outcome<AwaitPost> {
+    cx.wait::<Posted>(number, Duration::from_hours(1)).await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_of_store_counts_stranded_workflows_and_only_an_operator_reverts_it() {
+    let (Some([nats]), Some(redis)) = (servers().await, Store::redis().await) else { return };
+    let (in_nats, app) = (Store::Nats(nats.url()), || shop("n1").function(await_post).awaits::<Posted>());
+    let node = ready(start(app(), in_nats.connect().await, fast(&nats)).await).await;
+    for number in 0..2 {
+        node.mediator().enqueue(AwaitPost(number)).await.unwrap();
+    }
+    let jobs = node.mediator().jobs();
+    let both_wait = async || jobs.waiting(None, 0, 10).await.is_ok_and(|page| page.workflows.len() == 2);
+    eventually_within(PATIENCE, "both workflows wait", both_wait).await;
+    node.stop().await;
+    let node = ready(start(app(), redis.connect().await, fast(&nats)).await).await;
+    reports(&node, "become dead letters at their timeouts: 2").await;
+    node.stop().await;
+    mentions(&in_nats.rejects(fast(&nats)).await, &["Set REDIS_URL", "convoke store adopt --service shop"]);
+    let transport = nats::Transport::connect(nats.url()).await.unwrap();
+    transport.reach(PATIENCE).await.unwrap();
+    convoke::backend::pairing::adopt("convoke", "shop", &in_nats.connect().await, &transport).await.unwrap();
+    in_nats.ready("n1", fast(&nats)).await.stop().await;
+    mentions(&redis.rejects(fast(&nats)).await, &["has left this store"]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn under_the_profile_ha_no_node_changes_a_pairing_whatever_its_own_profile() {
     let (Some([other]), Some(store)) = (servers().await, Store::redis().await) else { return };
@@ -450,7 +483,8 @@ async fn a_node_joins_running_nodes_whose_nats_has_just_lost_its_files() {
     commit(&first, 0..2).await;
     commit(&second, 2..4).await;
     holds_events(&nats, 4).await;
-    assert_eq!((problem(&first).await, problem(&second).await), (None, None));
+    reports(&first, "the broker was emptied").await;
+    assert_eq!(problem(&second).await, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]

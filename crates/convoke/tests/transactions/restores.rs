@@ -6,11 +6,13 @@ use std::{
 };
 
 use convoke::{App, Command as CommandMessage, Context, Event, Handled, Outcome, handler, nats};
-use futures_util::{StreamExt as _, TryStreamExt as _};
+use futures_util::TryStreamExt as _;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
-use crate::ledger::{EVENTS, Ledger, PATIENCE, Posted, Viewed, gaps, in_group, in_view, on_node, reports};
+use crate::{
+    ledger::{EVENTS, Ledger, PATIENCE, Posted, Viewed, gaps, in_group, in_view, on_node, reports},
+    snapshots::StreamSnapshot,
+};
 
 const BACK_UP: &str =
     "CREATE TABLE old_entries AS TABLE entries; CREATE TABLE old_claims AS TABLE convoke_claims;
@@ -106,24 +108,9 @@ async fn a_running_node_with_a_busy_handler_and_a_view_follows_a_restore_of_nats
 /// Does what `nats stream backup`, `nats stream rm` and `nats stream restore` do.
 async fn back_up_and_restore_stream(ledger: &Ledger) {
     let client = ledger.client().await;
-    let api = async |verb: &str, body: Value| -> Value {
-        let reply =
-            client.request(format!("$JS.API.STREAM.{verb}.{EVENTS}"), body.to_string().into()).await.unwrap();
-        serde_json::from_slice(&reply.payload).unwrap()
-    };
-    let (mut snapshot, mut chunks) = (client.subscribe("snapshot").await.unwrap(), Vec::new());
-    let about = api("SNAPSHOT", json!({"deliver_subject": "snapshot"})).await;
-    while let Some(chunk) = snapshot.next().await.filter(|chunk| !chunk.payload.is_empty()) {
-        if let Some(reply) = chunk.reply {
-            client.publish(reply, "".into()).await.unwrap();
-        }
-        chunks.push(chunk.payload);
-    }
+    let snapshot = StreamSnapshot::take(&client, EVENTS).await;
     ledger.jetstream().await.delete_stream(EVENTS).await.unwrap();
-    let restore = api("RESTORE", json!({"config": about["config"], "state": about["state"]})).await;
-    for chunk in chunks.into_iter().chain(["".into()]) {
-        client.request(restore["deliver_subject"].as_str().unwrap().to_owned(), chunk).await.unwrap();
-    }
+    snapshot.restore(&client).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

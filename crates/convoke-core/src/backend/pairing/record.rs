@@ -15,6 +15,8 @@ use crate::{
 const VERSION: u64 = 1;
 /// The age at which a record is written again, so that it does not expire.
 const RENEW_AFTER: Duration = Duration::from_hours(24);
+/// The most former partners that a record remembers.
+const FORMER_MAX: usize = 16;
 
 /// One side of a pairing. A record that does not exist has the nil ID.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -29,6 +31,9 @@ pub(super) struct PairingRecord {
     pub(super) partner: Option<Uuid>,
     /// The name of the other side's backend, such as `redis`.
     pub(super) partner_name: String,
+    /// The earlier partners, newest first. Release 0.1.3 adds none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) former: Vec<Uuid>,
     /// True if only an operator may change the partner.
     pub(super) is_guarded: bool,
     /// True while a node of another pairing waits to learn whether a node of this one is running.
@@ -58,6 +63,11 @@ impl PairingRecord {
 
     /// Records the partner, and answers a node that asks.
     pub(super) fn pair_with(&mut self, partner: Uuid, partner_name: &str, node: &str, is_guarded: bool) {
+        if let Some(left) = self.partner.filter(|left| *left != partner) {
+            self.former.retain(|former| *former != partner);
+            self.former.insert(0, left);
+            self.former.truncate(FORMER_MAX);
+        }
         let is_new = self.partner.replace(partner) != Some(partner);
         if is_new || self.is_asked {
             (self.is_asked, self.answers) = (false, self.answers.wrapping_add(1));

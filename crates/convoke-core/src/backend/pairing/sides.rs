@@ -51,8 +51,26 @@ pub(crate) struct PairingSides {
 pub(crate) struct Pair {
     /// The ID of each side.
     ids: [Uuid; 2],
-    /// Changes when the store loses its record.
-    pub(crate) store_created: u64,
+    /// For each side, a time that changes when it loses its record.
+    created: [u64; 2],
+}
+
+/// What a service leaves behind when its pairing changes.
+#[derive(Default)]
+pub(crate) struct PairingChange {
+    pub(crate) text: String,
+    pub(crate) has_new_store: bool,
+    pub(crate) has_new_broker: bool,
+}
+
+impl Pair {
+    /// Returns which sides have lost their data since `earlier`, if any has.
+    pub(crate) fn emptied_since(self, earlier: Self) -> Option<PairingChange> {
+        let [has_new_store, has_new_broker] =
+            [STORE, BROKER].map(|side| self.created[side] != earlier.created[side]);
+        let text = format!("the {} was emptied or replaced", if has_new_store { "store" } else { "broker" });
+        (has_new_store || has_new_broker).then_some(PairingChange { text, has_new_store, has_new_broker })
+    }
 }
 
 /// The reason why [`PairingSides::settle`] has not paired the sides.
@@ -60,7 +78,7 @@ pub(crate) enum Unpaired {
     /// The store or the broker failed.
     Failed(StoreError),
     /// A side belongs to another pairing. The text names both, and the fix.
-    Rejected(String),
+    Rejected(PairingChange),
 }
 
 impl From<StoreError> for Unpaired {
@@ -111,7 +129,7 @@ impl PairingSides {
         &self,
         known: Option<Pair>,
         contested: impl Fn(String),
-    ) -> Result<(Pair, Option<String>), Unpaired> {
+    ) -> Result<(Pair, Option<PairingChange>), Unpaired> {
         let mut replaced = None;
         'rounds: for _ in 0..LOST_WRITES_MAX {
             let mut found = self.read(known).await?;
@@ -136,7 +154,7 @@ impl PairingSides {
         let mut record = self.load(side).await?;
         let PairingRecord { id, created_unix_ms, partner, .. } = record.value;
         let is_intact = id == pair.ids[side]
-            && (side != STORE || created_unix_ms == pair.store_created)
+            && created_unix_ms == pair.created[side]
             && (side >= self.bound || partner == Some(self.partner(side, pair.ids)));
         if is_intact {
             self.write(side, &mut record, pair).await?;
@@ -186,14 +204,14 @@ impl PairingSides {
 
     /// Reads the records, and creates those that are missing.
     async fn read(&self, known: Option<Pair>) -> Result<Found, StoreError> {
-        let (mut records, mut ids) = (Vec::new(), [Uuid::nil(); 2]);
+        let (mut records, mut ids, mut created) = (Vec::new(), [Uuid::nil(); 2], [0; 2]);
         // The broker comes first, so that a node which waits for it leaves the store alone.
         for side in (0..self.count()).rev() {
             // A side that lost its record gets its ID back, so that its backups stay valid.
             let id = known.map_or_else(Uuid::now_v7, |known| known.ids[side]);
             let mut record = self.load(side).await?;
             record.update(|record| record.create(id)).await?;
-            ids[side] = record.value.id;
+            (ids[side], created[side]) = (record.value.id, record.value.created_unix_ms);
             records.insert(0, record);
         }
         let is_foreign = |side: &usize| {
@@ -204,7 +222,7 @@ impl PairingSides {
             records[*side].value.partner.is_some_and(|partner| !is_own(partner))
         };
         let foreign = (0..self.bound).filter(is_foreign).collect();
-        let pair = Pair { ids, store_created: records[STORE].value.created_unix_ms };
+        let pair = Pair { ids, created };
         Ok(Found { records, pair, foreign })
     }
 
@@ -244,11 +262,12 @@ impl PairingSides {
         } else {
             "Check NATS_URL, REDIS_URL and DATABASE_URL, or stop those nodes first"
         };
-        Err(self.rejection(&found, &format!("The node `{node}` of that pairing is running. {fix}")))
+        let text = self.rejection(&found, &format!("The node `{node}` of that pairing is running. {fix}"));
+        Err(Unpaired::Rejected(PairingChange { text, ..PairingChange::default() }))
     }
 
     /// Decides on a pairing none of whose nodes is running. Returns its description if an operator should know of the change.
-    fn may_replace(&self, found: &Found) -> Result<Option<String>, Unpaired> {
+    fn may_replace(&self, found: &Found) -> Result<Option<PairingChange>, Unpaired> {
         let foreign = || found.foreign.iter().map(|side| &found.records[*side].value);
         let is_expected = |side: &usize| {
             let partner = found.records[*side].value.partner;
@@ -257,24 +276,50 @@ impl PairingSides {
         if found.foreign.iter().all(is_expected) {
             return Ok(None); // the service gets its first broker, keeps its file, or the conflict has ended
         }
-        if self.is_adopting || !self.is_guarded && foreign().all(|record| !record.is_guarded) {
-            return Ok(Some(self.describe(found)));
+        let is_return = self.is_return(found);
+        let change = |text| PairingChange {
+            text,
+            has_new_store: found.foreign.contains(&BROKER),
+            has_new_broker: found.foreign.contains(&STORE),
+        };
+        if self.is_adopting || !is_return && !self.is_guarded && foreign().all(|record| !record.is_guarded) {
+            return Ok(Some(change(self.describe(found))));
         }
+        let reason = if is_return {
+            let fix = match &*found.records[BROKER].value.partner_name {
+                "redis" => "Set REDIS_URL to the store that it used last",
+                "postgres" | "sqlite" => "Set DATABASE_URL to the store that it used last",
+                _ => "Check REDIS_URL and DATABASE_URL",
+            };
+            format!(
+                "The service has left this store, so handlers would repeat the work that they have done since. {fix}"
+            )
+        } else {
+            "Under the profiles `ha` and `strict`, nodes do not change that. Check NATS_URL, REDIS_URL and DATABASE_URL".to_owned()
+        };
         let service = &self.identity.service;
-        Err(self.rejection(
-            found,
-            &format!(
-                "Under the profiles `ha` and `strict`, nodes do not change that. Check NATS_URL, REDIS_URL and DATABASE_URL, or \
-                 confirm the change with `convoke store adopt --service {service}`"
-            ),
-        ))
+        let reason =
+            format!("{reason}, or confirm the change with `convoke store adopt --service {service}`");
+        Err(Unpaired::Rejected(change(self.rejection(found, &reason))))
     }
 
-    fn rejection(&self, found: &Found, reason: &str) -> Unpaired {
+    /// Returns `true` if the broker has gone from this store to another one. Handlers would take it for a restored backup.
+    fn is_return(&self, found: &Found) -> bool {
+        let ([store, broker], true) = (&found.records[..], found.foreign.contains(&BROKER)) else {
+            return false;
+        };
+        let (store, broker) = (&store.value, &broker.value);
+        // The ID under which the broker knows an unshared store shares only its random end with the store's own.
+        let is_listed = broker.former.iter().any(|former| former.as_u64_pair().1 == store.id.as_u64_pair().1);
+        // Without that list, the store still names the broker. So does a new one, which is younger, during its takeover.
+        let is_older =
+            broker.partner.is_some_and(|current| current.get_version_num() == 7 && store.id < current);
+        is_listed || store.partner == Some(broker.id) && (is_older || self.names[STORE] == self.names[BROKER])
+    }
+
+    fn rejection(&self, found: &Found, reason: &str) -> String {
         let (service, conflict) = (&self.identity.service, self.describe(found));
-        Unpaired::Rejected(format!(
-            "failed to pair the store and the broker of `{service}`: {conflict}. {reason}"
-        ))
+        format!("failed to pair the store and the broker of `{service}`: {conflict}. {reason}")
     }
 
     fn describe(&self, found: &Found) -> String {

@@ -1,5 +1,8 @@
 //! The stored state of a projection.
-use std::fmt;
+use std::{
+    fmt,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -46,6 +49,17 @@ pub(crate) struct ProjectionRecord {
     pub(crate) complete_since: Option<Place>,
     /// The sequence number and ID of the last event from the stream. A restored stream has another event there.
     pub(crate) last_read: Option<(u64, Uuid)>,
+    /// The broker's timestamp at a position, with the value of `applied` there. Release 0.1.3 moves on without updating it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mark: Option<(SystemTime, Place, u64)>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) alias: Option<EpochAlias>,
+    /// After a skip went back or to another stream: events that were stored up to this time are not applied again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) applied_until: Option<SystemTime>,
+    /// What `last_read` was before such a skip, if there was no mark. Its timestamp makes `applied_until` exact.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) read_before_skip: Option<(u64, Uuid)>,
     /// The newest sequence number that the writer knew.
     pub(crate) end: u64,
     pub(crate) applied: u64,
@@ -67,6 +81,19 @@ pub(crate) struct ProjectionRecord {
     pub(crate) updated: u64,
     #[serde(flatten)]
     unknown: UnknownFields,
+}
+
+/// The epoch that the broker reports for a stream, and the one under which projections number its events.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct EpochAlias {
+    pub(crate) reported: u64,
+    pub(crate) own: u64,
+}
+
+impl EpochAlias {
+    pub(crate) fn resolve(self, epoch: u64) -> u64 {
+        if epoch == self.reported { self.own } else { epoch }
+    }
 }
 
 /// The reason why a projection has stopped.
@@ -114,6 +141,29 @@ impl ProjectionRecord {
         Self::decode(stored).is_ok_and(|record| record.position.epoch != LOCAL_EPOCH)
     }
 
+    /// The position, under the epoch that the broker reports.
+    pub(crate) fn stream_position(&self) -> Place {
+        let alias = self.alias.filter(|alias| alias.own == self.position.epoch);
+        alias.map_or(self.position, |alias| Place { epoch: alias.reported, ..self.position })
+    }
+
+    /// The position's sequence number and the broker's timestamp there, if that is known.
+    pub(crate) fn mark(&self) -> Option<(u64, SystemTime)> {
+        let (stored, place, applied) = self.mark?;
+        (place == self.position && applied == self.applied).then_some((place.sequence, stored))
+    }
+
+    /// Notes the broker's timestamp at the position.
+    pub(crate) fn set_mark(&mut self, stored: Option<SystemTime>) {
+        self.mark = stored.map(|stored| (stored, self.position, self.applied)).or(self.mark);
+    }
+
+    /// Returns `true` if a skip has led back to an event with this timestamp. Call it in stream order.
+    pub(crate) fn is_repeat(&mut self, stored: Option<SystemTime>) -> bool {
+        self.applied_until = self.applied_until.filter(|until| stored.is_some_and(|stored| stored <= *until));
+        self.applied_until.is_some()
+    }
+
     /// For a keeper, returns the number of gaps that no operator has accepted.
     pub(crate) fn open_gaps(&self) -> u64 {
         self.skipped.saturating_sub(self.accepted.unwrap_or(0))
@@ -134,6 +184,15 @@ impl ProjectionRecord {
     pub(crate) fn skip(&mut self, obstacle: &Obstacle) {
         self.skips.extend(obstacle.event());
         self.skips.drain(..self.skips.len().saturating_sub(SKIPS_MAX));
+        if obstacle.skip_to.epoch != self.position.epoch || obstacle.skip_to < self.position {
+            self.applied_until = self.applied_until.max(self.mark.map(|(stored, ..)| stored));
+            if self.mark().is_none() {
+                // An epoch is a creation time, and the events that a restore has brought back are older.
+                let created = UNIX_EPOCH + Duration::from_nanos(obstacle.skip_to.epoch);
+                (self.applied_until, self.read_before_skip) =
+                    (self.applied_until.max(Some(created)), self.last_read);
+            }
+        }
         self.pass(obstacle);
     }
 
@@ -147,7 +206,7 @@ impl ProjectionRecord {
             // After a restore, the history cannot take the events that reuse its sequence numbers.
             let is_same_stream = self.position.epoch == obstacle.skip_to.epoch;
             let since = if is_same_stream { self.position.max(obstacle.skip_to) } else { obstacle.skip_to };
-            (self.complete_since, self.last_read) = (Some(since), None);
+            (self.complete_since, self.last_read, self.mark) = (Some(since), None, None);
         }
         (self.position, self.obstacle, self.behind_since) = (obstacle.skip_to, None, None);
         self.skipped += 1;

@@ -125,6 +125,8 @@ impl ProjectionAdmin {
 
     /// Moves a stopped projection past the event or gap that stopped it, and returns the error that it had.
     ///
+    /// If the stream was restored or replaced, it continues with the events that were stored after those it has applied.
+    ///
     /// Other versions of the projection, whose names differ only in a suffix such as `.v2`, then skip the event too if they
     /// fail to apply it. Returns `None`, and changes nothing, if the projection has not stopped.
     ///

@@ -52,6 +52,10 @@ impl Backlogs {
         backlog.oldest = backlog.oldest.max(more.oldest);
     }
 
+    pub(crate) fn has_jobs(&self, command: &str) -> bool {
+        self.0.get(&BacklogKey::new(Subscription::Jobs, "", command)).is_some_and(|jobs| jobs.messages > 0)
+    }
+
     /// Returns the backlog of a handler on a node, or `None` for queries and views, which have none.
     ///
     /// All nodes share the backlog of a command or a group. Handlers of one subscription that take the same event

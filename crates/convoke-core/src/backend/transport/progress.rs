@@ -2,7 +2,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, SystemTime},
 };
 
@@ -36,6 +39,8 @@ pub struct GroupProgress {
     handlers: Vec<(&'static str, String)>,
     /// Returns `false` while the store may belong to another broker, whose positions mean other events.
     is_paired: Box<dyn Fn() -> bool + Send + Sync>,
+    /// True once the node has logged that its store lacks records.
+    is_loss_logged: Arc<AtomicBool>,
     state: Mutex<ProgressState>,
     /// Is held for reading from the choice of a short claim until its result is noted.
     commits: RwLock<()>,
@@ -97,6 +102,7 @@ impl GroupProgress {
         retention: Duration,
         handlers: Vec<(&'static str, String)>,
         is_paired: Box<dyn Fn() -> bool + Send + Sync>,
+        is_loss_logged: Arc<AtomicBool>,
     ) -> Self {
         Self {
             store,
@@ -104,6 +110,7 @@ impl GroupProgress {
             retention,
             handlers,
             is_paired,
+            is_loss_logged,
             state: Mutex::default(),
             commits: RwLock::new(()),
         }
@@ -136,6 +143,11 @@ impl GroupProgress {
         if let Some(index) = index.filter(|_| unsaved.len() < UNSAVED_MAX) {
             unsaved.push((index, sequence, is_handled));
         }
+    }
+
+    /// Returns `true` if the caller should log that the record is missing. All consumers of a node find that at the same time.
+    pub fn is_first_loss(&self) -> bool {
+        !self.is_loss_logged.swap(true, Ordering::Relaxed)
     }
 
     pub fn has_unsaved(&self) -> bool {

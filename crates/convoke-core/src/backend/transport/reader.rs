@@ -1,11 +1,13 @@
 //! Reading the event stream from a position, without acknowledgements.
+use std::time::SystemTime;
+
 use tokio::time::Instant;
 
 use super::{Incoming, TransportError};
 use crate::BoxFuture;
 
 /// The sequence numbers that the event stream holds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Eq)]
 #[non_exhaustive]
 pub struct EventRange {
     /// The stream's epoch, as in [`Position::epoch`](super::Position::epoch).
@@ -14,13 +16,22 @@ pub struct EventRange {
     pub first: u64,
     /// The highest sequence number that was ever used, or 0.
     pub last: u64,
+    /// The broker's timestamp of the event at `last`, if the transport reports it.
+    pub last_stored: Option<SystemTime>,
+}
+
+/// Ranges are equal if they have the same epoch and sequence numbers.
+impl PartialEq for EventRange {
+    fn eq(&self, other: &Self) -> bool {
+        (self.epoch, self.first, self.last) == (other.epoch, other.first, other.last)
+    }
 }
 
 impl EventRange {
     /// Creates the range `first..=last`.
     #[must_use]
     pub fn new(epoch: u64, first: u64, last: u64) -> Self {
-        Self { epoch, first: first.max(1), last }
+        Self { epoch, first: first.max(1), last, last_stored: None }
     }
 }
 

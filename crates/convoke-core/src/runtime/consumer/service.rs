@@ -165,6 +165,7 @@ impl Consume for ConsumerService {
             node.config.retention,
             handlers.map(|info| (info.name, info.title.to_string())).collect(),
             Box::new(move || pairing.as_ref().is_none_or(|pairing| pairing.is_paired())),
+            node.pairing.as_ref().map(|pairing| pairing.is_loss_logged.clone()).unwrap_or_default(),
         ));
         Some((progress.clone(), Arc::new(RecordedGroup(Self(self.0.clone()), progress))))
     }

@@ -214,6 +214,9 @@ impl HandlerEndpoint {
         if cx.may_be_cancelled() {
             Box::pin(cx.check_not_cancelled()).await.map_err(DeliveryError::Faulted)?;
         }
+        if cx.resumes_workflow() {
+            Box::pin(cx.check_steps_survived()).await.map_err(DeliveryError::Faulted)?;
+        }
         let runs_before = cx.attempt();
         // A behaviour may panic before it has a future.
         let run = pin!(async { self.link.run(delivery).await });

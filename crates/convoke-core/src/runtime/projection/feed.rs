@@ -1,6 +1,7 @@
 //! Finds a projection's next events: in the history for what the stream has dropped, and then in the stream.
 //!
 //! This file makes the calls, whose order guards against races. [`verdict`] decides what their results mean.
+mod continuity;
 mod kept;
 mod verdict;
 
@@ -15,7 +16,7 @@ use uuid::Uuid;
 use super::{Projection, Sink, writer::Halt};
 use crate::{
     backend::{
-        projection::{LOCAL_EPOCH, Place, ProjectionRecord},
+        projection::{EpochAlias, LOCAL_EPOCH, Place, ProjectionRecord},
         transport::{CatchUpRounds, EventRange, EventReader, Incoming, ReadEvent},
     },
     runtime::node::NodeInner,
@@ -65,6 +66,7 @@ pub(super) struct Feed<'a> {
     projection: &'a Projection,
     node: &'a NodeInner,
     source: Source,
+    alias: EpochAlias,
     /// The event that the reader must return first, or else the stream was restored.
     expected: Option<(u64, Uuid)>,
     rounds: CatchUpRounds,
@@ -87,6 +89,7 @@ impl<'a> Feed<'a> {
             projection,
             node,
             source: if projection.is_local { Source::Local } else { Source::History },
+            alias: EpochAlias::default(),
             expected: None,
             rounds: CatchUpRounds::for_projection(),
             round_began: Instant::now(),
@@ -134,7 +137,8 @@ impl<'a> Feed<'a> {
     }
 
     async fn range(&self) -> Result<EventRange, Halt> {
-        Ok(self.node.transport.event_range(Instant::now() + CALL_TIMEOUT).await?)
+        let range = self.node.transport.event_range(Instant::now() + CALL_TIMEOUT).await?;
+        Ok(EventRange { epoch: self.alias.resolve(range.epoch), ..range })
     }
 
     async fn last_event(&self) -> Result<u64, Halt> {
@@ -144,9 +148,7 @@ impl<'a> Feed<'a> {
     /// Given that the stream no longer has the applied event at `sequence`, fails unless it was erased or has expired. A
     /// restored stream ends before that number, or has another event under it.
     async fn check_gone(&mut self, record: &ProjectionRecord, sequence: u64) -> Result<(), Halt> {
-        if let Some(copies) = self.node.transport.copies()
-            && copies.is_erased(sequence, Instant::now() + CALL_TIMEOUT).await?
-        {
+        if self.is_erased(sequence).await? {
             self.expected = None;
             return Ok(());
         }
@@ -155,7 +157,15 @@ impl<'a> Feed<'a> {
 
     /// Returns events from the history while the position is before the stream, and then opens a reader.
     async fn open(&mut self, record: &mut ProjectionRecord) -> Result<Vec<FedEvent>, Halt> {
-        let range = self.range().await?;
+        let mut range = self.node.transport.event_range(Instant::now() + CALL_TIMEOUT).await?;
+        if range.epoch != self.alias.reported {
+            self.alias = EpochAlias { reported: range.epoch, own: self.own_epoch(record, range).await? };
+        }
+        (range.epoch, record.alias) =
+            (self.alias.own, Some(self.alias).filter(|alias| alias.own != alias.reported));
+        if let Some(read) = record.read_before_skip.take() {
+            record.applied_until = self.stored_at(read).await?.or(record.applied_until);
+        }
         let start = verdict::start_of(range);
         record.end = range.last;
         if record.position < start {
@@ -164,6 +174,11 @@ impl<'a> Feed<'a> {
             if !events.is_empty() || record.position < start || record.position.sequence > range.last {
                 return Ok(events);
             }
+        }
+        if let Some(mark) = record.mark().filter(|_| record.position.epoch == range.epoch)
+            && let Some(lost) = self.first_lost(record, self.alias.reported, Some(mark)).await?
+        {
+            return Err(verdict::rewound(record, lost.saturating_sub(1)).into());
         }
         verdict::check_position(record, range)?;
         // Tables that are not marked as incomplete must miss nothing from here on.
@@ -204,6 +219,7 @@ impl<'a> Feed<'a> {
             }
             Verdict::IdleAt(end) => {
                 (record.position.sequence, record.end) = (end, end);
+                record.set_mark(range.last_stored);
                 (record.behind_since, record.obstacle) = (None, None);
                 self.note_caught_up(record).await?;
                 (self.target, self.round_began) = (newest, self.looked);
@@ -226,7 +242,7 @@ impl<'a> Feed<'a> {
     ) -> Result<Vec<FedEvent>, Halt> {
         self.has_more = read.len() >= BATCH_MAX;
         let mut events: Vec<_> =
-            read.into_iter().map(|event| fed(event, record.position.epoch)).collect::<Result<_, _>>()?;
+            read.into_iter().map(|event| fed(event, self.alias)).collect::<Result<_, _>>()?;
         if let Some(first) = events.first()
             && let Some((sequence, id)) = self.expected.take()
             && !(first.place.sequence == sequence
@@ -284,10 +300,10 @@ impl<'a> Feed<'a> {
     }
 }
 
-fn fed(read: ReadEvent, epoch: u64) -> Result<FedEvent, Halt> {
+fn fed(read: ReadEvent, EpochAlias { reported, own: epoch }: EpochAlias) -> Result<FedEvent, Halt> {
     let (place, event) = match read {
-        ReadEvent::Event(event) => match event.position.filter(|position| position.epoch == epoch) {
-            Some(position) => (position.into(), Ok(Arc::new(event))),
+        ReadEvent::Event(event) => match event.position.filter(|position| position.epoch == reported) {
+            Some(position) => (Place { epoch, sequence: position.sequence }, Ok(Arc::new(event))),
             None => return Err(Halt::Outage("the reader returned an event of another stream".to_owned())),
         },
         ReadEvent::Unreadable { sequence, problem } => (Place { epoch, sequence }, Err(problem)),

@@ -264,6 +264,7 @@ impl<'a> Writer<'a> {
         (record.position, record.obstacle) = (last.place, None);
         if let (Ok(event), true) = (&last.event, last.is_from_stream) {
             record.last_read = Some((last.place.sequence, event.envelope.id()));
+            record.set_mark(event.stored);
         }
         let waiting = events.get(count).or(feed.has_more(last.place).then_some(last));
         record.behind_since = waiting
@@ -305,7 +306,7 @@ impl<'a> Writer<'a> {
                 (fed.event.as_ref().map_err(|problem| obstacle(fed, problem))?, repeatable(fed));
             let is_moved =
                 event.envelope.headers.get(super::MOVED_HEADER) == Some(&*self.node.identity.service);
-            if !is_moved && id.is_none_or(|id| applied.insert(id)) {
+            if !is_moved && !record.is_repeat(event.stored) && id.is_none_or(|id| applied.insert(id)) {
                 let due = calls.add(self.node, handlers_of(handlers, &event.name), (fed, event));
                 self.apply(handlers, due, &transaction).await?;
                 ids.extend(id);

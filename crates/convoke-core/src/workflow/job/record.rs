@@ -23,7 +23,7 @@ pub(in crate::workflow) struct JobRecord {
     pub(super) fence: u64,
     pub(in crate::workflow) waits: Vec<StoredWait>,
     /// Why the job was dead-lettered.
-    pub(super) error: Option<String>,
+    pub(in crate::workflow) error: Option<String>,
     pub(in crate::workflow) is_cancelled: bool,
     /// The epoch and the last sequence number of the event stream when the job was cancelled. Release 0.1.2 does not set it.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -26,7 +26,7 @@ pub enum JobState<R> {
     /// The job has started, but no node holds it now. It runs again, for example after a crash or when a
     /// dependency is available.
     Retrying,
-    /// The job was dead-lettered.
+    /// The job was dead-lettered, or the broker has lost the timer of its wait.
     #[non_exhaustive]
     GaveUp {
         /// The last error.

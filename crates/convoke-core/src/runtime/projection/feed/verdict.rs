@@ -121,12 +121,12 @@ fn gap(problem: String, skip_to: Place) -> Obstacle {
 }
 
 fn replaced(skip_to: Place) -> Obstacle {
-    let problem = "its position belongs to another event stream, so events may be missing or repeated";
+    let problem = "its position belongs to another event stream, or to events that a restore has lost";
     gap(problem.to_owned(), skip_to)
 }
 
 /// `last` is the newest sequence number that may still mean the same event.
-fn rewound(record: &ProjectionRecord, last: u64) -> Obstacle {
+pub(super) fn rewound(record: &ProjectionRecord, last: u64) -> Obstacle {
     let position = record.position;
     let problem =
         format!("the stream has lost events up to {position}, because it was restored or lost power");

@@ -78,6 +78,7 @@ impl PageSearch<'_> {
             return Ok(UNKNOWN);
         };
         let record = ProjectionRecord::decode(&stored)?;
+        let place = Place { epoch: record.alias.unwrap_or_default().resolve(place.epoch), ..place };
         Ok(match record.position >= place {
             true if record.skipped == 0 && record.incomplete.is_none() => "applied",
             true => "passed, but the projection lacks some events",
