@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
 # Three order nodes on one NATS and one Redis, all on this machine, until Ctrl-C.
-# DEMO_NATS_PORT and DEMO_REDIS_PORT choose other ports for the two servers.
+# DEMO_NATS_PORT and DEMO_REDIS_PORT choose other ports for the two servers, and DEMO_PORTS for the nodes.
+# DEMO_PROGRAM names an `orders` that is already built.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 nats_port=${DEMO_NATS_PORT:-14222}
 redis_port=${DEMO_REDIS_PORT:-16379}
+read -ra ports <<<"${DEMO_PORTS:-5001 5002 5003}"
 store=$(mktemp -d)
 started=()
 
@@ -28,6 +30,7 @@ finish() {
     for process in "${started[@]:2}" "${started[@]:0:2}"; do stop "$process"; done
     wait
     rm -rf "$store"
+    echo "demo: stopped"
 }
 trap finish EXIT
 trap 'exit 0' INT TERM
@@ -58,13 +61,14 @@ until_up() {
     die "$1 does not answer on port $2"
 }
 
-for port in "$nats_port" "$redis_port" 5001 5002 5003; do
+for port in "$nats_port" "$redis_port" "${ports[@]}"; do
     ! answers "$port" || die "port $port is taken"
 done
 scripts/get-servers.sh nats redis
 export PATH="$PWD/target/tools:$PATH"
-cargo build --quiet --locked -p orders
-orders="${CARGO_TARGET_DIR:-target}/debug/orders"
+[ -n "${DEMO_PROGRAM:-}" ] || cargo build --locked -p orders
+orders=${DEMO_PROGRAM:-${CARGO_TARGET_DIR:-target}/debug/orders}
+unset DATABASE_URL # the nodes accept only one store
 
 start nats "${NATS_SERVER:-nats-server}" -c docker/nats.conf -a 127.0.0.1 -p "$nats_port" -js -sd "$store/nats"
 start redis "${REDIS_SERVER:-redis-server}" --bind 127.0.0.1 --port "$redis_port" --dir "$store" \
@@ -73,25 +77,25 @@ until_up nats-server "$nats_port" "${started[0]}"
 until_up redis-server "$redis_port" "${started[1]}"
 
 for number in 1 2 3; do
-    start "node$number" "$orders" node --listen "127.0.0.1:500$number" --node "node$number" \
+    start "node$number" "$orders" node --listen "127.0.0.1:${ports[number - 1]}" --node "node$number" \
         --nats "nats://127.0.0.1:$nats_port" --redis "redis://127.0.0.1:$redis_port"
 done
 for number in 1 2 3; do
-    until_up "node$number" "500$number" "${started[number + 1]}"
+    until_up "node$number" "${ports[number - 1]}" "${started[number + 1]}"
 done
 
-cat <<'TEXT'
+cat <<TEXT
 
-Three nodes are up: http://127.0.0.1:5001  http://127.0.0.1:5002  http://127.0.0.1:5003
+Three nodes are up: http://127.0.0.1:${ports[0]}  http://127.0.0.1:${ports[1]}  http://127.0.0.1:${ports[2]}
 
 Place an order. Any of the three nodes may handle it:
-  curl -i http://127.0.0.1:5001/orders -H 'content-type: application/json' -H 'idempotency-key: demo-1' \
+  curl -i http://127.0.0.1:${ports[0]}/orders -H 'content-type: application/json' -H 'idempotency-key: demo-1' \\
     -d '{"customerId":"CUST-001","items":[{"productId":"PROD-001","productName":"Laptop","quantity":1,"unitPrice":999.99}]}'
 Read it from the second node and ship it through the third (replace ORDER_ID):
-  curl http://127.0.0.1:5002/orders/ORDER_ID
-  curl -X POST http://127.0.0.1:5003/orders/ORDER_ID/ship
+  curl http://127.0.0.1:${ports[1]}/orders/ORDER_ID
+  curl -X POST http://127.0.0.1:${ports[2]}/orders/ORDER_ID/ship
 The events every node received:
-  curl http://127.0.0.1:5003/events
+  curl http://127.0.0.1:${ports[2]}/events
 Ctrl-C stops everything.
 
 TEXT

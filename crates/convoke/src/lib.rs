@@ -181,7 +181,7 @@ pub async fn signal() {
 /// The manual's Rust blocks, as doc tests.
 ///
 /// Doc tests share one program, and so share their handlers and wire names. A block that starts an app therefore needs
-/// `standalone_crate`, which costs a link. Mark the others `no_run`. The `hello` package tests the README, and `shop` the tutorial.
+/// `standalone_crate`, which costs a link. Mark the others `no_run`. The `orders` package tests the README, and `shop` the tutorial.
 #[cfg(all(doctest, feature = "run"))]
 mod manual {
     #[doc = include_str!("../../../macros/convoke-macros/docs/command.md")]
@@ -194,7 +194,6 @@ mod manual {
     struct ServiceMacro;
     #[doc = include_str!("../../../macros/convoke-macros/docs/handler.md")]
     struct HandlerMacro;
-    #[cfg(feature = "sqlite")]
     #[doc = include_str!("../../../README.md")]
     struct Readme;
     #[doc = include_str!("../../../docs/guides/backlogs-and-limits.md")]
@@ -221,6 +220,8 @@ mod manual {
     struct LeaderElection;
     #[doc = include_str!("../../../docs/guides/messages.md")]
     struct Messages;
+    #[doc = include_str!("../../../docs/guides/nats-and-redis.md")]
+    struct NatsAndRedis;
     #[cfg(feature = "postgres")]
     #[doc = include_str!("../../../docs/guides/outbox.md")]
     struct Outbox;

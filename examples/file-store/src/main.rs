@@ -6,7 +6,12 @@ use file_store::{cli::Args, node::Node};
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let args = Variables::new(std::env::vars_os()).parse::<Args>(std::env::args_os());
+    let variables = Variables::new(std::env::vars_os())
+        .alias("CONVOKE_LISTEN", "PORT")
+        .alias("CONVOKE_CLUSTER__SECRET", "CLUSTER_SECRET")
+        .alias("CONVOKE_LOG", "RUST_LOG")
+        .alias("CONVOKE_LOG_FORMAT", "LOG_FORMAT");
+    let args = variables.parse::<Args>(std::env::args_os());
     match run(&args.unwrap_or_else(|error| error.exit())).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -105,7 +105,9 @@ ok "files come in parts"
 
 # --- lifetimes
 is "upload" 200 "$(led -X POST "$leader/data/file?key=short&ttl=1500" --data-binary x)"
-is "within its time" 200 "$(plain "$follower/data/file/short")"
+is "upload" 200 "$(led -X POST "$leader/data/file?key=lasting&ttl=3600000" --data-binary x)"
+is "within its time" 200 "$(plain "$follower/data/file/lasting")"
+is "delete" 204 "$(led -X DELETE "$leader/data/file/lasting")"
 until [ "$(plain "$follower/data/file/short")" = 404 ]; do
     [ "$SECONDS" -lt 120 ] || fail "its time is over"
     sleep 0.1

@@ -1,13 +1,14 @@
 //! Two orders: one is paid and sent, the other one is given up, and its goods go back on the shelf.
 //!
 //! Without a server all of it happens in this process. With `NATS_URL` the program is a node beside others, until Ctrl-C;
-//! `CONVOKE_NODE` names it. An argument says how many seconds a customer has for the payment.
+//! it reads the standard settings, such as `CONVOKE_NODE` and `REDIS_URL`.
+//! An argument says how many seconds a customer has for the payment.
 mod fulfil;
 mod stock;
 
 use std::{env, error::Error, time::Duration};
 
-use convoke::{App, config_file::Variables, nats::Transport};
+use convoke::{App, Settings, config_file::Variables, nats::Transport, redis};
 
 use fulfil::{Fulfil, OpenOrders, Pay, PaymentTaken};
 use stock::Shelf;
@@ -27,16 +28,16 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let open_orders = OpenOrders::new(ORDERS);
     let app = App::new("fulfilment").edition(2027).awaits::<PaymentTaken>().discover();
     let app = app.state(Shelf::default()).state(open_orders.clone());
-    let variables = Variables::new(env::vars_os());
-    let nats = variables.get("NATS_URL")?;
-    let app = match &nats {
-        None => app,
-        Some(url) => {
-            let transport = Transport::connect(url).await?;
-            let app = app.stores(transport.stores()).transport(transport);
-            variables.get("CONVOKE_NODE")?.into_iter().fold(app, App::node) // or the machine's name
-        }
-    };
+    let settings = Settings::read(&Variables::new(env::vars_os()), &[])?;
+    let mut app = settings.apply_to(app);
+    if let Some(nats) = settings.nats.clone() {
+        let transport = Transport::connect_with(nats).await?;
+        app = match settings.redis {
+            Some(config) => app.stores(redis::Stores::connect_with(config).await?),
+            None => app.stores(transport.stores_with(settings.stores)?),
+        };
+        app = app.transport(transport);
+    }
     let node = app.start().await?;
     node.ready(START_TIMEOUT).await?;
 
@@ -50,7 +51,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     payment.idempotency_key("payment-1").await?;
 
     let until = async {
-        match nats {
+        match settings.nats {
             None => open_orders.all_ended().await,
             Some(_) => convoke::signal().await,
         }

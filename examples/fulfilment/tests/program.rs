@@ -2,12 +2,16 @@
 #![cfg(unix)]
 use std::{process::Command, time::Duration};
 
-use convoke_testing::{TestProgram, servers::NatsServer};
+use convoke_testing::{
+    TestProgram,
+    servers::{NatsServer, RedisServer},
+};
 
 const SOON: Duration = Duration::from_secs(60);
 
 fn start(node: &str, nats: Option<&str>) -> TestProgram {
     let mut program = Command::new(env!("CARGO_BIN_EXE_fulfilment"));
+    program.env_remove("REDIS_URL");
     program.env_remove("NATS_URL").env("CONVOKE_NODE", node).envs(nats.map(|url| ("NATS_URL", url)));
     TestProgram::start(program)
 }
@@ -39,4 +43,15 @@ async fn a_second_node_ends_the_orders_of_one_that_is_killed() {
     for text in ["order 1: sent as", "order 2: cancelled", "order 2: 2 packets released, 8 are left"] {
         second.prints(text, SOON).await;
     }
+}
+
+#[tokio::test]
+async fn the_standard_variables_choose_the_namespace_and_the_store() {
+    let Some(nats) = NatsServer::start_or_skip("fulfilment on Redis").await else { return };
+    let Some(redis) = RedisServer::start_or_skip("fulfilment on Redis").await else { return };
+    let mut program = Command::new(env!("CARGO_BIN_EXE_fulfilment"));
+    program.env("NATS_URL", nats.url()).env("REDIS_URL", redis.url()).env("CONVOKE_NAMESPACE", "eu");
+    TestProgram::start(program).prints("order 1: 2 packets reserved", SOON).await;
+    let key = redis.ask("RANDOMKEY").await.expect("it responds");
+    assert!(key.contains("eu:"), "{key}");
 }

@@ -10,7 +10,7 @@ use convoke_telemetry::LogFormat;
 #[command(name = "node", version)]
 pub struct NodeArgs {
     /// The node's configuration, such as `configs/node1.yaml`.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", env = "CONVOKE_CONFIG")]
     pub config: PathBuf,
     /// Bootstraps a new cluster from this node's state. Use it if the majority is permanently lost. Data that only other nodes
     /// had is lost.

@@ -1,10 +1,8 @@
 //! The command line.
 use std::{ffi::OsStr, fmt, path::PathBuf};
 
-use clap::{
-    Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Parser, Subcommand, ValueEnum, value_parser,
-};
-use convoke::Profile;
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Parser, ValueEnum, value_parser};
+use convoke::{Profile, config_file::Variables};
 use convoke_telemetry::LogFormat;
 
 use crate::settings::Role;
@@ -39,13 +37,14 @@ pub struct Cli {
 }
 
 /// What to run.
-#[derive(Debug, Subcommand)]
+#[derive(Debug, Parser)]
 pub enum Run {
     /// Runs three nodes in this process. Needs no server.
     Demo(DemoFlags),
     /// Runs one node on NATS, optionally with Redis or Postgres.
     ///
     /// Flags override environment variables, which override the configuration file, which overrides the defaults.
+    /// Each `ORDERS_` variable also has its standard name, such as `CONVOKE_NODE`.
     Node(Box<NodeFlags>),
     /// Describes the service's handlers. Needs no server.
     Describe(DescribeFlags),
@@ -55,29 +54,47 @@ pub enum Run {
 #[derive(Debug, Clone, Default, Args)]
 pub struct ClusterNodeFlags {
     /// Runs one node of a local three-node cluster: node0, node1 and node2, on consecutive ports.
-    #[arg(long, requires = "port", requires = "node_id")]
+    #[arg(long)]
     pub cluster: bool,
     /// The HTTP port on 127.0.0.1. The Raft port is 1000 higher.
     #[arg(long, value_name = "PORT", requires = "cluster", value_parser = clap::value_parser!(u16).range(1..))]
     pub port: Option<u16>,
     /// The node's id: node0, node1 or node2.
-    #[arg(long, value_name = "ID", requires = "cluster")]
+    #[arg(long, value_name = "ID", requires = "cluster", requires = "port")]
     pub node_id: Option<String>,
     /// How fast a leader failure is detected. Slower presets are more stable on busy machines. [default: default]
     #[arg(long, value_name = "lan-fast|default|wan", env = "ORDERS_CLUSTER_PRESET")]
     pub cluster_preset: Option<String>,
 }
 
-impl ClusterNodeFlags {
-    /// The same as the flags of `orders node`. `None` when they were not given.
-    #[must_use]
-    pub fn node(&self) -> Option<NodeFlags> {
-        let port = self.port.filter(|_| self.cluster)?;
-        let (node, listen) = (self.node_id.as_deref()?, format!("127.0.0.1:{port}"));
-        let mut flags = NodeFlags::of(&[("cluster.enabled", "true"), ("node", node), ("listen", &listen)]);
-        flags.values.extend(self.cluster_preset.clone().map(|preset| ("cluster.preset", preset)));
-        Some(flags)
+impl Cli {
+    /// Returns what a command line without a command runs.
+    ///
+    /// # Errors
+    /// Returns an error if a variable of that command is invalid.
+    pub fn implied(&self, variables: &Variables) -> Result<Run, clap::Error> {
+        let seed = &self.seed;
+        let long: &[_] = if seed.cluster { &["orders", "node", "--cluster"] } else { &["orders", "demo"] };
+        let mut run = variables.parse(long)?;
+        match &mut run {
+            Run::Node(node) => {
+                // This form keeps its orders in the cluster, whatever servers the environment names.
+                node.values.retain(|(key, _)| !["nats.url", "redis.url", "database.url"].contains(key));
+                node.values.extend(seed.node_id.clone().map(|id| ("node", id)));
+                node.values.extend(seed.port.map(|port| ("listen", format!("127.0.0.1:{port}"))));
+                node.values.extend(seed.cluster_preset.clone().map(|preset| ("cluster.preset", preset)));
+            }
+            Run::Demo(demo) => demo.data.clone_from(&self.data),
+            Run::Describe(_) => {}
+        }
+        Ok(run)
     }
+}
+
+/// Lets Convoke's standard variables stand for the program's own.
+#[must_use]
+pub fn with_standard_names(variables: Variables) -> Variables {
+    variables.alias("CONVOKE_NATS_INBOX_PREFIX", "ORDERS_NATS__INBOX_PREFIX").alias("CONVOKE_", "ORDERS_")
 }
 
 /// How the service is described.

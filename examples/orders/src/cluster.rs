@@ -10,7 +10,13 @@ use serde_json::json;
 use std::time::Duration;
 use tracing::info;
 
-use crate::{Repository, repository::ClusterOrders, settings::Settings, shipping::Shipping, start_error};
+use crate::{
+    Repository,
+    repository::ClusterOrders,
+    settings::{ClusterSettings, Settings},
+    shipping::Shipping,
+    start_error,
+};
 
 pub use peers::{Layout, Peer};
 
@@ -41,20 +47,13 @@ impl Membership {
         let secret = secret(settings, &layout)?;
         let peer = layout.own();
         let state = cluster.state.as_deref().unwrap_or(STATE.as_ref()).join(&peer.name);
-        let preset = cluster.preset.as_deref().unwrap_or("default");
-        let timing = Timing::named(preset).ok_or_else(|| {
-            Error::start(format!(
-                "`cluster.preset` is `{}`: use lan-fast, default or wan",
-                preset.escape_debug()
-            ))
-        })?;
         let mut config =
             Config::new(format!("{}:{}", layout.listen_host(&settings.service.listen), peer.raft_port))
                 .cluster(&settings.service.namespace)
                 .node(&peer.name)
                 .node_id(layout.own_id())
                 .http(peer.url())
-                .timing(timing)
+                .timing(timing(cluster)?)
                 .persistent(state);
         config.secret = secret;
         for (id, peer) in layout.peers() {
@@ -119,6 +118,24 @@ async fn report(cx: SingletonContext, kv: Kv) -> Result<(), convoke::cluster::Er
         kv.put(REPORT, report.to_string().into_bytes()).fence(REPORT, fence.term).await?;
         tokio::time::sleep(REPORT_EVERY).await;
     }
+}
+
+/// Returns the preset, with the times that override it.
+fn timing(cluster: &ClusterSettings) -> Result<Timing, Error> {
+    if let Some(preset) = cluster.preset.as_ref().filter(|preset| Timing::named(preset).is_none()) {
+        let preset = preset.escape_debug();
+        return Err(Error::start(format!("`cluster.preset` is `{preset}`: use lan-fast, default or wan")));
+    }
+    // The cluster parses and checks times only as part of a whole configuration, which needs an address.
+    let keys = [
+        ("LocalNodeEndpoint", Some("127.0.0.1:1")),
+        ("Preset", cluster.preset.as_deref()),
+        ("ElectionTimeout", cluster.election_timeout.as_deref()),
+        ("HeartbeatInterval", cluster.heartbeat_interval.as_deref()),
+    ];
+    let given =
+        keys.into_iter().filter_map(|(key, text)| Some((format!("Cluster__{key}"), text?.to_owned())));
+    Ok(Config::from_sources(None, given).map_err(start_error)?.timing)
 }
 
 /// What all members know and nobody else does. Nodes that are all on one machine need none; over a network anybody could

@@ -10,7 +10,7 @@ use convoke::{Error, config_file::Variables, signal};
 use convoke_telemetry::{LogFormat, Telemetry};
 use orders::{
     Effects, EventFeed, Repository, app,
-    cli::{Cli, DemoFlags, DescribeFlags, Output, Run},
+    cli::{Cli, DemoFlags, DescribeFlags, Output, Run, with_standard_names},
     cluster::Membership,
     demo::Demo,
     node,
@@ -21,7 +21,7 @@ use tracing::info;
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let variables = Variables::new(std::env::vars_os());
+    let variables = with_standard_names(Variables::new(std::env::vars_os()));
     let cli = variables.parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
     match run(cli, &variables).await {
         Ok(()) => ExitCode::SUCCESS,
@@ -35,16 +35,17 @@ async fn main() -> ExitCode {
 async fn run(cli: Cli, variables: &Variables) -> Result<(), Error> {
     let telemetry = convoke_telemetry::Config::new("orders").log_filter(&cli.log).log_format(cli.log_format);
     let telemetry = telemetry.start().map_err(|error| Error::start(error.to_string()))?;
-    let alone = cli.seed.node();
-    if alone.is_some() && cli.command.is_some() {
+    if cli.seed.cluster && cli.command.is_some() {
         return Err(Error::start("--cluster cannot come before a command: use `orders node --cluster`"));
     }
     if cli.data.is_some() && cli.command.is_some() {
         return Err(Error::start("--data cannot come before a command: use `orders demo --data FILE`"));
     }
-    let demo_flags = DemoFlags { data: cli.data, ..DemoFlags::default() };
-    let otherwise = alone.map_or_else(|| Run::Demo(demo_flags), |node| Run::Node(Box::new(node)));
-    let ended = match cli.command.unwrap_or(otherwise) {
+    let command = match cli.command {
+        Some(command) => command,
+        None => cli.implied(variables).unwrap_or_else(|error| error.exit()),
+    };
+    let ended = match command {
         Run::Demo(flags) => demo(&flags, &telemetry).await,
         Run::Node(flags) => {
             let settings = Settings::load(&flags, variables).map_err(Error::start)?;

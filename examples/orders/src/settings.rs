@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use convoke::config_file::{Reader, SecretText, Variables};
 use serde::Deserialize;
 
-use crate::{app::SERVICE, cli::NodeFlags};
+use crate::{app::SERVICE, cli::NodeFlags, cluster::Peer};
 
 /// The keys that are not Convoke's.
 const OWN_KEYS: [&str; 7] = [
@@ -18,7 +18,8 @@ const OWN_KEYS: [&str; 7] = [
 ];
 
 /// Short names for Convoke's keys.
-const ALIASES: [(&str, &str); 11] = [
+const ALIASES: [(&str, &str); 12] = [
+    ("cluster.persistent_state_path", "cluster.state"),
     ("nats.url", "nats.urls"),
     ("nats.creds", "nats.auth.credentials_file"),
     ("nats.user", "nats.auth.user_password.user"),
@@ -94,6 +95,11 @@ pub(crate) struct ClusterSettings {
     pub(crate) secret: Option<SecretText>,
     /// Whether NATS carries the messages. Otherwise the cluster stores the orders, and events stay on their node.
     pub(crate) nats: bool,
+    /// This node's HTTP address. With `members`, it is an alternative to `peers`.
+    pub(crate) local_node_endpoint: Option<String>,
+    pub(crate) members: Vec<String>,
+    pub(crate) election_timeout: Option<String>,
+    pub(crate) heartbeat_interval: Option<String>,
 }
 
 impl Settings {
@@ -148,7 +154,11 @@ impl Settings {
         let inbox = format!("_INBOX.{}.{SERVICE}", reader.get("namespace").as_deref().unwrap_or("convoke"));
         let mut reader =
             reader.fallback("nats.inbox_prefix", Some(inbox)).fallback("nats.tls.require", Some(has_ca));
-        let own = reader.split(&OWN_KEYS).read()?;
+        let own: OwnSettings = reader.split(&OWN_KEYS).read()?;
+        if let Some(endpoint) = own.cluster.local_node_endpoint.as_ref().filter(|_| own.cluster.enabled) {
+            let peer = Peer::at(endpoint)?;
+            reader = reader.fallback("listen", Some(peer.http_listen())).fallback("node", Some(peer.name));
+        }
         let mut service = convoke::Settings::from_reader(reader, variables, "127.0.0.1:5001")?;
         service.redis = service.redis.filter(|_| has_redis);
         Ok(Self { service, own })

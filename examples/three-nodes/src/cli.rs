@@ -22,6 +22,12 @@ pub struct Cli {
     /// Without a file, variables such as `Cluster__LocalNodeEndpoint` configure the cluster.
     #[arg(long, value_name = "FILE", env = "CONFIG_PATH")]
     pub config_path: Option<PathBuf>,
+    /// The node's name in this program's output. [default: `node` and its ID]
+    #[arg(long, value_name = "NAME", env = "CONVOKE_NODE")]
+    pub node: Option<String>,
+    /// The address of the key-value API, unless `--port` is set.
+    #[arg(long, value_name = "HOST:PORT", env = "CONVOKE_LISTEN", value_parser = listen)]
+    pub listen: Option<String>,
     /// The port of the key-value API. 0 picks a free port. [default: 8080 plus the node's ID]
     #[arg(long, env = "PORT")]
     pub port: Option<u16>,
@@ -83,7 +89,8 @@ impl Cli {
     /// Where the key-value store is served.
     #[must_use]
     pub fn api_address(&self, node: Option<NodeId>) -> String {
-        self.address(self.port, PORT_BASE, node)
+        let listen = self.listen.clone().filter(|_| self.port.is_none());
+        listen.unwrap_or_else(|| self.address(self.port, PORT_BASE, node))
     }
 
     /// Where health is told.
@@ -97,6 +104,10 @@ impl Cli {
         let (host, port) = (self.host.trim().trim_matches(['[', ']']), port.unwrap_or_else(of_the_node));
         if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
     }
+}
+
+fn listen(text: &str) -> Result<String, String> {
+    convoke::backend::address::listen(text, &format!("127.0.0.1:{PORT_BASE}"))
 }
 
 fn duration(text: &str) -> Result<Duration, String> {

@@ -8,7 +8,11 @@ use tracing::info;
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let cli = Variables::new(env::vars_os()).parse(env::args_os()).unwrap_or_else(|error| error.exit());
+    let variables = Variables::new(env::vars_os())
+        .alias("CONVOKE_CONFIG", "CONFIG_PATH")
+        .alias("CONVOKE_LOG", "RUST_LOG")
+        .alias("CONVOKE_LOG_FORMAT", "LOG_FORMAT");
+    let cli = variables.parse(env::args_os()).unwrap_or_else(|error| error.exit());
     match run(&cli).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -48,6 +48,7 @@ impl Running {
         let health = listen(&cli.health_address(config.node_id), "--health-port").await?;
         let Config { node_id, consistency, forward_timeout, leave_timeout, .. } = config;
         let name = node_id.map_or_else(|| "node".to_owned(), |id| format!("node {id}"));
+        let name = cli.node.clone().unwrap_or(name);
         let cluster = Cluster::start(config).await.map_err(|error| not_started(&error))?;
         let raft = cluster.listens().ok_or("the cluster node is not listening")?;
         let standing = Health::new(cluster.clone());

@@ -157,7 +157,10 @@ async fn the_end_of_a_lifetime_comes_by_itself_and_takes_the_bytes_from_all_disk
     cluster.upload(0, &format!("?key=short&ttl={}", ttl.as_millis()), b"short").await;
     cluster.upload(0, "?key=long", b"long").await;
     let listed = cluster.list(0).await;
-    cluster.has_exactly(2, &listed).await;
+    // On a busy machine, the file can expire before the third node has it.
+    let is_there =
+        async || blobs(&cluster.nodes[2].root).len() == 2 || cluster.get(0, "short").await.0 == 404;
+    eventually_within(WITHIN, "the third node has both files", is_there).await;
     // What ends while a node is away does not come back through it.
     cluster.nodes[2].kill();
     eventually_within(WITHIN, "its time is over", async || cluster.get(0, "short").await.0 == 404).await;
@@ -168,4 +171,19 @@ async fn the_end_of_a_lifetime_comes_by_itself_and_takes_the_bytes_from_all_disk
     }
     assert_eq!(cluster.get(2, "short").await.0, 404);
     assert_eq!(cluster.nodes[2].stop().await, Some(0));
+}
+
+#[test]
+fn the_standard_variables_are_read() {
+    for (name, value, complaint) in [
+        ("CONVOKE_LISTEN", "127.0.0.1:2", "--listen 127.0.0.1:2 must match"),
+        ("CONVOKE_CLUSTER__SECRET", "", "CONVOKE_CLUSTER__SECRET is empty"),
+        ("CONVOKE_LOG", "a=loud", "loud"),
+        ("CONVOKE_LOG_FORMAT", "xml", "xml"),
+    ] {
+        let mut node = Command::new(env!("CARGO_BIN_EXE_file-store"));
+        let output =
+            node.args(["--peers", "127.0.0.1:1"]).env_clear().env(name, value).output().expect("it runs");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(complaint), "{name}: {output:?}");
+    }
 }

@@ -10,7 +10,12 @@ use mini_cloud::{
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let variables = Variables::new(std::env::vars_os());
+    let variables = Variables::new(std::env::vars_os())
+        .alias("CONVOKE_NODE", "MINI_CLOUD_NODE_ID")
+        .alias("CONVOKE_LISTEN", "MINI_CLOUD_LISTEN_ADDR")
+        .alias("CONVOKE_CLUSTER__SECRET", "MINI_CLOUD_CLUSTER_SECRET")
+        .alias("CONVOKE_LOG", "RUST_LOG")
+        .alias("CONVOKE_LOG_FORMAT", "LOG_FORMAT");
     match run(cli::parse(&variables), &variables).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

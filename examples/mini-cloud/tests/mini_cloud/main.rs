@@ -12,7 +12,7 @@ mod requests;
 use std::process::Command;
 
 use cluster::{Cluster, TOKEN, WITHIN};
-use convoke_testing::eventually_within;
+use convoke_testing::{TestProgram, eventually_within, servers::free_port};
 
 /// The script that drives a cluster with `curl` and `cloudctl` alone.
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/curl.sh");
@@ -124,4 +124,24 @@ fn a_wrong_start_is_one_sentence_and_exit_code_1() {
         assert_eq!(node.status.code(), Some(1), "{said}");
         assert!(said.starts_with("node: ") && said.lines().count() == 1 && said.contains(expected), "{said}");
     }
+}
+
+#[tokio::test]
+async fn the_standard_variables_configure_a_node() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let [raft, http] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port().expect("a free port")));
+    std::fs::write(folder.path().join("n.yaml"), format!("bootstrap: true\nraft_addr: {raft}"))
+        .expect("written");
+    let mut node = Command::new(env!("CARGO_BIN_EXE_node"));
+    node.current_dir(&folder).envs([
+        ("CONVOKE_CONFIG", "n.yaml"),
+        ("CONVOKE_NODE", "wanted"),
+        ("CONVOKE_LISTEN", &http),
+    ]);
+    let _node = TestProgram::start(node);
+    let members = async || reqwest::get(format!("http://{http}/cluster/members")).await?.text().await;
+    eventually_within(WITHIN, "it is a member", async || {
+        members().await.is_ok_and(|all| all.contains("wanted"))
+    })
+    .await;
 }

@@ -42,6 +42,27 @@ impl Peer {
         Ok(Self { name: name.to_owned(), host, raft_port, http_port })
     }
 
+    /// Creates the peer that serves HTTP at this address, and names it after the address.
+    pub(crate) fn at(endpoint: &str) -> Result<Self, String> {
+        let wrong =
+            || "invalid `cluster.local_node_endpoint` or `cluster.members`: use http://HOST:PORT".to_owned();
+        let address = endpoint.trim().trim_start_matches("http://").trim_end_matches('/');
+        let (host, port) = address.rsplit_once(':').ok_or_else(wrong)?;
+        let http_port = port.parse::<u16>().map_err(|_| wrong())?;
+        let raft_port = http_port.checked_add(RAFT_AFTER_HTTP).ok_or_else(wrong)?;
+        if host.is_empty() || host.contains(['/', '@']) || http_port == 0 {
+            return Err(wrong());
+        }
+        let name = address.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+        Ok(Self { name, host: host.to_owned(), raft_port, http_port })
+    }
+
+    /// Where it must listen to serve its URL.
+    pub(crate) fn http_listen(&self) -> String {
+        let of_name = if self.is_on_loopback() { "127.0.0.1" } else { "0.0.0.0" };
+        format!("{}:{}", if self.ip().is_some() { &self.host } else { of_name }, self.http_port)
+    }
+
     /// `host:port` for the other nodes.
     #[must_use]
     pub fn raft(&self) -> String {
@@ -75,11 +96,27 @@ impl Layout {
     /// # Errors
     /// A sentence that says what to give.
     pub fn of(settings: &Settings) -> Result<Self, String> {
-        let name =
-            settings.service.node.clone().ok_or("a cluster node needs an ID: set --node or --node-id")?;
-        let mut peers: Vec<_> = match &settings.own.cluster.peers[..] {
-            [] => counted(&name, settings)?,
-            given => given.iter().map(|peer| Peer::read(peer)).collect::<Result<_, _>>()?,
+        let cluster = &settings.own.cluster;
+        let id = settings.service.node.clone();
+        let id = id.ok_or("a cluster node needs an ID: set CONVOKE_NODE, --node or --node-id")?;
+        let (mut peers, name) = match (&cluster.peers[..], &cluster.local_node_endpoint, &cluster.members[..])
+        {
+            ([], None, []) => (counted(&id, settings)?, id),
+            (given, None, []) => (given.iter().map(|peer| Peer::read(peer)).collect::<Result<_, _>>()?, id),
+            ([], Some(own), members) => {
+                let own = Peer::at(own)?;
+                let mut peers =
+                    members.iter().map(|member| Peer::at(member)).collect::<Result<Vec<_>, _>>()?;
+                if !peers.contains(&own) {
+                    peers.push(own.clone());
+                }
+                (peers, own.name)
+            }
+            _ => {
+                return Err(
+                    "set either --peers, or `cluster.local_node_endpoint` and `cluster.members`".to_owned()
+                );
+            }
         };
         // All nodes must number the peers alike, however each lists them. A folder keeps the number that it has stored.
         peers.sort_by(|a, b| a.rank().cmp(&b.rank()));
@@ -91,7 +128,7 @@ impl Layout {
             format!("`{name}` is not among its peers: --peers must list every node, including this one")
         })?;
         let mut layout = Self { peers, own };
-        if let Some(port) = settings.own.cluster.raft_port {
+        if let Some(port) = cluster.raft_port {
             layout.peers[own].raft_port = port;
         }
         Ok(layout)

@@ -5,6 +5,10 @@ mod http;
 mod nats_account;
 mod other_languages;
 mod peers;
+#[cfg(unix)]
+mod readme;
 mod repositories;
 mod settings;
 mod settings_noise;
+#[cfg(unix)]
+mod variables;

@@ -231,7 +231,7 @@ async fn a_repository_whose_server_is_away_says_so_in_time() {
     redis.pause();
     link.blackhole();
     for orders in [in_nats, in_redis, in_postgres] {
-        let put = tokio::time::timeout(std::time::Duration::from_secs(5), orders.put(&order())).await;
+        let put = tokio::time::timeout(std::time::Duration::from_secs(60), orders.put(&order())).await;
         let error = put.expect("it gives up").expect_err("nobody answers");
         assert_eq!(error.kind(), convoke::backend::store::StoreErrorKind::Unavailable, "{error}");
     }

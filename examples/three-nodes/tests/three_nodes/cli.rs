@@ -5,7 +5,9 @@ use std::{
     process::{Command, Output, Stdio},
 };
 
-use convoke_testing::{eventually, servers::free_port};
+use convoke_testing::{TestProgram, eventually, servers::free_port};
+
+use crate::nodes::WITHIN;
 
 const CONFIG: &str = include_str!("../../config/n1.toml");
 
@@ -171,4 +173,16 @@ async fn nodes_form_a_cluster_from_variables_and_from_app_settings() {
     })
     .await;
     assert!(directory.path().join("data/log").is_dir() && directory.path().join("raft-state/log").is_dir());
+}
+
+#[tokio::test]
+async fn the_standard_variables_configure_a_node() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let [raft, api] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port().expect("a free port")));
+    let config = format!("cluster.local_node_endpoint = '{raft}'");
+    std::fs::write(directory.path().join("one.toml"), config).expect("it can be written");
+    let mut node = program(directory.path(), &["--health-port", "0"]);
+    node.env("CONVOKE_CONFIG", "one.toml").env("CONVOKE_NODE", "wanted").env("CONVOKE_LISTEN", &api);
+    node.env("CONVOKE_LOG_FORMAT", "json");
+    TestProgram::start(node).prints(&format!("\"wanted serves http://{api}"), WITHIN).await;
 }

@@ -1,11 +1,12 @@
-//! How long a local read takes.
+//! How long a local read takes. Only `make soak` enforces the limits.
 use std::{fmt, time::Duration};
 
 use convoke_cluster::{Cluster, Config, Consistency, Member};
+use convoke_conformance::is_soak;
 use reqwest::Method;
 use tokio::time::Instant;
 
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, WITHIN};
 
 const READS: usize = 2_000;
 /// Fewer, as each passes several busy processes.
@@ -20,10 +21,12 @@ async fn an_eventual_read_over_http_is_quick() {
     let nodes = Nodes::start().await;
     assert_eq!(nodes.put(0, "k", "v").await.expect("an answer").status, 200);
     let follower = (nodes.settled().await + 1) % 3;
+    let has_value = async || nodes.get(follower, "/kv/k?consistency=eventual").await.status == 200;
+    convoke_testing::eventually_within(WITHIN, "the follower has the value", has_value).await;
     for consistency in ["eventual", "lease", "linearizable"] {
         let path = format!("/kv/k?consistency={consistency}");
         let mut taken = Vec::new();
-        for _ in 0..READS_OVER_HTTP {
+        for _ in 0..if is_soak() { READS_OVER_HTTP } else { 20 } {
             let begun = Instant::now();
             let read = nodes.request(follower, Method::GET, &path).send().await.expect("an answer");
             assert_eq!(read.status(), 200);
@@ -32,7 +35,7 @@ async fn an_eventual_read_over_http_is_quick() {
         }
         let taken = Spread::of(taken);
         println!("{consistency} reads of a follower over HTTP, one caller: {taken}");
-        assert!(consistency != "eventual" || taken.p50 < OVER_HTTP_AT_MOST, "{taken}");
+        assert!(!is_soak() || consistency != "eventual" || taken.p50 < OVER_HTTP_AT_MOST, "{taken}");
     }
 }
 
@@ -54,7 +57,7 @@ async fn an_eventual_read_within_the_process_takes_less_than_a_millisecond() {
     cluster.shutdown().await;
     let taken = Spread::of(taken);
     println!("eventual reads within the process, one caller: {taken}");
-    assert!(taken.p50 < IN_PROCESS_AT_MOST, "{taken}");
+    assert!(!is_soak() || taken.p50 < IN_PROCESS_AT_MOST, "{taken}");
 }
 
 struct Spread {

@@ -52,16 +52,17 @@ impl Variables {
             argument = argument.ignore_case(true);
         }
         let Some(name) = argument.get_env().and_then(|name| name.to_str()) else { return Ok(argument) };
-        let Some(raw) = self.0.get(name).and_then(|raw| raw.to_str()) else { return Ok(argument) };
+        let Some(raw) = self.values.get(name).and_then(|raw| raw.to_str()) else { return Ok(argument) };
         let Some(mut value) = self.get(name)? else { return Ok(argument.env(None)) };
+        let written = self.written(name);
         if is_switch {
-            let on =
-                text::boolean(&value).ok_or_else(|| format!("{name} is {value:?}: use `true` or `false`"))?;
+            let on = text::boolean(&value)
+                .ok_or_else(|| format!("{written} is {value:?}: use `true` or `false`"))?;
             value = on.to_string();
         } else if argument.is_ignore_case_set() {
             value = value.trim().to_owned();
         }
-        if value == raw {
+        if value == raw && written == name {
             return Ok(argument);
         }
         // `clap` reads the environment itself, so the cleaned value becomes the default, which must be static.

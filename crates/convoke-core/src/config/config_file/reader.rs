@@ -161,7 +161,7 @@ impl<T: DeserializeOwned> Reader<T> {
     #[must_use]
     pub fn unused(&self) -> Vec<String> {
         let Some(prefix) = &self.prefix else { return Vec::new() };
-        let names = self.variables.0.keys().filter(|name| name.starts_with(prefix));
+        let names = self.variables.values.keys().filter(|name| name.starts_with(prefix));
         names
             .filter(|name| !self.is_named(name) && self.key_of(name).is_none())
             .map(|name| escaped(name))
@@ -186,18 +186,20 @@ impl<T: DeserializeOwned> Reader<T> {
     }
 
     fn merged(&self) -> Result<Node, String> {
+        let written = |name| self.variables.written(name).to_owned();
         let mut layers: Vec<_> = self.fallbacks.iter().rev().cloned().collect();
         layers.push(self.file.clone()?);
         let mut ruled: Vec<_> =
-            self.variables.0.keys().filter_map(|name| Some((name, self.key_of(name)?))).collect();
+            self.variables.values.keys().filter_map(|name| Some((name, self.key_of(name)?))).collect();
         ruled.sort_by_key(|(name, _)| self.prefix.as_ref().is_some_and(|prefix| name.starts_with(prefix)));
         for (name, key) in ruled {
             let text = self.variables.get(name)?;
-            layers.extend(text.map(|text| Node::text(unquoted(&text), &Origin::Rule(name.clone())).at(&key)));
+            layers
+                .extend(text.map(|text| Node::text(unquoted(&text), &Origin::Rule(written(name))).at(&key)));
         }
         for (name, key) in &self.named {
             let text = self.variables.get(name)?;
-            layers.extend(text.map(|text| Node::text(text, &Origin::Variable(name.clone())).at(key)));
+            layers.extend(text.map(|text| Node::text(text, &Origin::Variable(written(name))).at(key)));
         }
         let mut merged = Node::default();
         for mut layer in layers.into_iter().chain(self.flags.iter().cloned()) {

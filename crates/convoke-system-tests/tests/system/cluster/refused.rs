@@ -61,7 +61,7 @@ async fn a_second_node_with_the_id_of_a_living_one_ends_its_start() {
     let Some(nats) = guarded::nats().start_or_skip(test).await else { return };
     let first = Node::one("node1", &nats, None).await;
     first.ready().await;
-    check(&["--nats", &nats.url(), "--node", "node1"], &["node1"]).await;
+    check(&["--nats", &nats.url(), "--node", "node1"], &["node1", "CONVOKE_NODE"]).await;
     assert_eq!(first.place("k").await.expect("an answer").status, 201, "the first goes on");
 }
 

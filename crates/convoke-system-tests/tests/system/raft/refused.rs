@@ -18,7 +18,7 @@ fn check(arguments: &[&str], code: i32, expected: &[&str]) {
 
 #[test]
 fn a_node_without_port_or_id_is_refused() {
-    check(&["--cluster", "--port", "5000"], 2, &["--node-id"]);
+    check(&["--cluster", "--port", &free_port().unwrap().to_string()], 1, &["--node-id", "CONVOKE_NODE"]);
     check(&["--cluster", "--node-id", "node0"], 2, &["--port"]);
     check(&["--port", "5000", "--node-id", "node0"], 2, &["--cluster"]);
     check(&["--cluster", "--port", "0", "--node-id", "node0"], 2, &["port"]);

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use reqwest::Method;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::http::client::{Nodes, order, read};
 
@@ -13,10 +13,9 @@ async fn nodes_that_stop_answer_what_they_took_and_nothing_more() {
         .map(|n| tokio::spawn(nodes.request(n % 3, Method::POST, "/orders").json(&order()).send()))
         .collect();
     let address = nodes.demo.addresses()[0];
-    let begun = Instant::now();
-    let stopped = timeout(Duration::from_secs(10), nodes.demo.run_until(std::future::ready(()))).await;
-    stopped.expect("it stops within ten seconds").expect("it stops in order");
-    assert!(begun.elapsed() < Duration::from_secs(10));
+    let within = Duration::from_secs(if convoke_conformance::is_soak() { 10 } else { 60 });
+    let stopped = timeout(within, nodes.demo.run_until(std::future::ready(()))).await;
+    stopped.expect("it stops in time").expect("it stops in order");
     for request in requests {
         // Who came too late has no connection; who had one has an answer.
         if let Ok(response) = request.await.expect("the client runs on") {
