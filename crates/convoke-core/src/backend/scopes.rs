@@ -116,6 +116,11 @@ impl NodeIdentity {
         format!("{}:job:{command}:{message_id}", self.namespace)
     }
 
+    /// The record of a message's failures while it waits on a node. `reader` is its group, its node or, for a job, the service.
+    pub(crate) fn failures_scope(&self, reader: &str, handler: &str, id: Uuid, replays: u32) -> String {
+        format!("{}:{}:{reader}:failures:{handler}:{id}:{replays}", self.namespace, self.service)
+    }
+
     /// The record of a workflow's steps, until the workflow is done.
     pub(crate) fn steps_scope(&self, service: &str, owner: &str, message_id: Uuid) -> String {
         format!("{}:{service}:steps:{owner}:{message_id}", self.namespace)
@@ -157,6 +162,10 @@ mod tests {
             (node.progress_scope("mail", &range_label(3, 16)), "ns:shop:mail:progress:03"),
             (node.progress_scope("mail", &range_label(3, 4)), "ns:shop:mail:progress:3of4"),
             (node.pairing_scope(), "ns:shop:@pairing"),
+            (
+                node.failures_scope("mail", "send", id, 0),
+                "ns:shop:mail:failures:send:00000000-0000-0000-0000-00000000000a:0",
+            ),
             (node.pauses_scope(), "ns:shop:@pauses"),
             (node.schedule_scope("sweep"), "ns:shop:schedule:sweep"),
             (node.job_scope("pay.v1", id), "ns:job:pay.v1:00000000-0000-0000-0000-00000000000a"),

@@ -15,7 +15,7 @@ use crate::{
 const BLAMED_MAX: Duration = Duration::from_mins(8);
 /// The most time that one counted failure adds, so that it takes at least five of them.
 const BLAMED_PER_FAILURE_MAX: Duration = Duration::from_secs(100);
-/// In an outage, the delay is the time since the first failure divided by this.
+/// In an outage, the delay is its length so far divided by this.
 const OUTAGE_DIVISOR: u32 = 8;
 /// The longest such delay. It makes about 400 attempts a day.
 const OUTAGE_DELAY_MAX: Duration = Duration::from_mins(5);
@@ -44,11 +44,11 @@ impl RecordContent for FailureCount {
 }
 
 impl FailureCount {
-    /// Adds an attempt that failed `now`. Returns `true` if that counts against the message.
-    pub(crate) fn add(&mut self, now: u64, took: Duration, others: Successes) -> bool {
+    /// Adds an attempt that failed `now`. It counts against the message if another has succeeded since the previous one.
+    pub(crate) fn add(&mut self, now: u64, took: Duration, others: Successes) {
         if self.attempts == 0 {
             *self = Self { format: 1, attempts: 1, first: now, last: now, ..Self::default() };
-            return false;
+            return;
         }
         let previous = std::mem::replace(&mut self.last, now);
         let passed = now.saturating_sub(previous).min(self.delay.saturating_add(millis(took)));
@@ -57,13 +57,11 @@ impl FailureCount {
         if others.after_long_outage >= previous {
             (self.counted, self.blamed_for) = (0, 0);
         }
-        let counts = others.latest >= previous;
-        if counts {
+        if others.latest >= previous {
             let gap = self.failing_for.saturating_sub(self.last_counted).min(millis(BLAMED_PER_FAILURE_MAX));
             (self.counted, self.last_counted) = (self.counted.saturating_add(1), self.failing_for);
             self.blamed_for = self.blamed_for.saturating_add(gap);
         }
-        counts
     }
 
     /// Continues from what an earlier delivery has stored.
@@ -84,9 +82,10 @@ impl FailureCount {
         self.counted >= ATTEMPTS_2027 - 1 || self.blamed_for >= millis(BLAMED_MAX)
     }
 
-    /// The least delay while no other message succeeds.
+    /// The least delay. It grows for as long as no other message succeeds.
     pub(crate) fn outage_delay(&self, patience: Duration) -> Duration {
-        let delay = shortened((self.failing_for() / OUTAGE_DIVISOR).min(OUTAGE_DELAY_MAX));
+        let outage = Duration::from_millis(self.failing_for.saturating_sub(self.last_counted));
+        let delay = shortened((outage / OUTAGE_DIVISOR).min(OUTAGE_DELAY_MAX));
         delay.min(patience.saturating_sub(self.failing_for()))
     }
 }

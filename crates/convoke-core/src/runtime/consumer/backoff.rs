@@ -129,6 +129,5 @@ fn scope(consumer: &ConsumerHandlers, work: &HandlerWork) -> String {
         Tracking::Node(_) | Tracking::View => &identity.node,
         Tracking::Jobs => &identity.service,
     };
-    let (handler, id, replays) = (work.title(), arrived.incoming.envelope.id(), arrived.replays());
-    format!("{}:{}:{reader}:failures:{handler}:{id}:{replays}", identity.namespace, identity.service)
+    identity.failures_scope(reader, work.title(), arrived.incoming.envelope.id(), arrived.replays())
 }

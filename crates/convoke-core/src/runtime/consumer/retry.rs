@@ -254,7 +254,7 @@ impl RetryLoop {
         let (rule, tenant, step_name) =
             (endpoint.retries, work.tenant().unwrap_or_default(), step.as_deref().unwrap_or_default());
         let others = endpoint.circuit.change(|state| state.successes(tenant, step_name));
-        let counts = reruns.failures.add(now, start.at.map(|at| at.elapsed()).unwrap_or_default(), others);
+        reruns.failures.add(now, start.at.map(|at| at.elapsed()).unwrap_or_default(), others);
         let attempts = reruns.failures.attempts;
         let is_last =
             if rule.is_patient { reruns.failures.is_exhausted() } else { attempts >= endpoint.attempts_max };
@@ -266,8 +266,7 @@ impl RetryLoop {
             let error = format!("the handler failed for longer than `patience` ({patience:?}): {error}");
             return self.give_up(Fault::new(error), attempts, work);
         }
-        let least =
-            if rule.slows_down && !counts { reruns.failures.outage_delay(patience) } else { Duration::ZERO };
+        let least = if rule.slows_down { reruns.failures.outage_delay(patience) } else { Duration::ZERO };
         let delay =
             fault.retry_after().unwrap_or_else(|| self.node.backoff(endpoint.backoff, attempts).max(least));
         reruns.failures.delay = millis(delay);

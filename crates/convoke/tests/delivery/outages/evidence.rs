@@ -71,8 +71,11 @@ async fn a_bad_job_is_dead_lettered_behind_a_backlog_and_among_rare_successes() 
     let mut backlog = app(&provider).function(rated);
     (backlog.config_mut().in_flight_max, backlog.config_mut().lease) = (12, 2 * MINUTE);
     let node = backlog.start().await.unwrap();
-    enqueue(&node, [BAD].into_iter().chain(0..150)).await;
-    sleep(110 * MINUTE).await;
+    enqueue(&node, [BAD].into_iter().chain(0..11)).await;
+    for key in 11..121 {
+        sleep(MINUTE).await;
+        enqueue(&node, [key]).await;
+    }
     assert_eq!(dead_letters(&node).await, 1);
 
     let node = app(&provider).function(job).start().await.unwrap();
