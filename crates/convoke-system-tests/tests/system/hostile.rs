@@ -18,6 +18,8 @@ use tokio::{
     time::timeout,
 };
 
+use crate::timing::soak_limit;
+
 /// What a node may grow by, whatever it is sent.
 const GROWTH_MAX: u64 = 64 * 1024 * 1024;
 /// Connections that begin a request and never end it.
@@ -33,10 +35,10 @@ struct Node {
 }
 
 impl Node {
-    async fn start(nats: &str) -> Self {
+    async fn start(nats: &str, variables: &[(&str, &str)]) -> Self {
         let mut command = Command::new(env!("CARGO_BIN_EXE_orders-under-test"));
         command.args(["node", "--listen", "127.0.0.1:0", "--node", "hostile", "--nats", nats]);
-        command.args(["--log", "error"]);
+        command.args(["--log", "error"]).envs(variables.iter().copied());
         let program = TestProgram::start(command);
         let line = program.prints(" listens on ", Duration::from_secs(20)).await;
         let (_, address) = line.split_once(" listens on ").unwrap();
@@ -98,7 +100,7 @@ fn bombs() -> Vec<(&'static str, Vec<u8>)> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_answers_or_closes_stays_small_and_serves_on() {
     let Some(server) = NatsServer::start_or_skip("hostile input").await else { return };
-    let node = Node::start(&server.url()).await;
+    let node = Node::start(&server.url(), &[]).await;
     let first = node.post("application/json", ORDER.as_bytes()).await;
     assert!(first.starts_with("HTTP/1.1 201"), "{first}");
     let before = node.resident();
@@ -164,7 +166,7 @@ async fn unfinished_heads(node: &Node) {
     let begun = Instant::now();
     assert!(node.get("/livez").await.starts_with("HTTP/1.1 200"), "others are served meanwhile");
     for mut stream in streams {
-        let left = HEAD_WAIT.saturating_sub(begun.elapsed()).max(Duration::from_millis(100));
+        let left = soak_limit(HEAD_WAIT).saturating_sub(begun.elapsed()).max(Duration::from_millis(100));
         let mut rest = Vec::new();
         let _ = timeout(left, stream.read_to_end(&mut rest)).await.expect("an unfinished head is closed");
     }

@@ -10,3 +10,4 @@ mod process;
 mod raft;
 mod servers;
 mod stored_names;
+mod timing;

@@ -13,6 +13,8 @@ use reqwest::{Client, Method, RequestBuilder, header::HeaderMap};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
+use crate::timing::soak_limit;
+
 /// How long a node may take until it is ready, on a busy machine.
 const READY_WITHIN: Duration = Duration::from_secs(20);
 
@@ -76,7 +78,7 @@ impl Node {
 
     async fn listening(program: TestProgram, arguments: Vec<String>) -> Self {
         let client = Client::builder().timeout(Duration::from_secs(20)).build().expect("a client");
-        let line = program.prints(" listens on ", READY_WITHIN).await;
+        let line = program.prints(" listens on ", soak_limit(READY_WITHIN)).await;
         let (_, address) = line.split_once(" listens on ").expect("it was looked for");
         let address = address.split(' ').next().expect("a first word");
         Self { program, arguments, url: format!("http://{address}"), client }
@@ -112,7 +114,7 @@ impl Node {
             let answer = self.get("/readyz").await;
             if answer.status == 200 { Ok(()) } else { Err((answer, self.lines())) }
         };
-        eventually_within(READY_WITHIN, "the node is ready", ready).await;
+        eventually_within(soak_limit(READY_WITHIN), "the node is ready", ready).await;
     }
 
     /// The first line it said that holds this.
@@ -192,7 +194,7 @@ impl Answer {
 pub(crate) async fn refused(arguments: &[&str]) -> Ended {
     let arguments: Vec<_> = arguments.iter().map(|&argument| argument.to_owned()).collect();
     let mut program = launch(&arguments);
-    let status = program.ended(Duration::from_secs(5)).await;
+    let status = program.ended(soak_limit(Duration::from_secs(5))).await;
     println!("{}", program.stdout().join("\n"));
     Ended { status, complaint: program.stderr().join("\n") }
 }

@@ -12,6 +12,7 @@ use futures_util::future::{join, join_all};
 use tokio::time::{Instant, sleep};
 
 use crate::process::Node;
+use crate::timing::soak_limit;
 
 const ORDERS: usize = 40;
 const CALLER_PAUSE: Duration = Duration::from_millis(20);
@@ -103,7 +104,7 @@ async fn a_node_is_not_ready_while_redis_rejects_writes() {
     let is_unready = async || node.get("/readyz").await.status == 503;
     node.ready().await;
     redis.ask("CONFIG SET maxmemory 1").await.expect("it responds");
-    eventually_within(UNREADY_WITHIN, "a full Redis makes the node unready", is_unready).await;
+    eventually_within(soak_limit(UNREADY_WITHIN), "a full Redis makes the node unready", is_unready).await;
     redis.ask("CONFIG SET maxmemory 0").await.expect("it responds");
     eventually_within(PATIENCE, "Redis is healthy", async || !is_unready().await).await;
     redis.ask(&format!("REPLICAOF 127.0.0.1 {}", other.port())).await.expect("it responds");
@@ -175,7 +176,7 @@ async fn a_sentinel_failover_under_load_loses_and_doubles_no_acknowledged_order(
         let killed = Instant::now();
         // New callers measure the outage, because the others may be waiting for the lease of an interrupted attempt.
         let recovered = async {
-            load.until_acknowledged("late", 1, FAILOVER_WITHIN).await;
+            load.until_acknowledged("late", 1, soak_limit(FAILOVER_WITHIN)).await;
             println!("orders succeeded again after {:.1?}", killed.elapsed());
             load.stopped.store(true, Ordering::Relaxed);
         };

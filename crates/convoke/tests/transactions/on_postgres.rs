@@ -138,13 +138,14 @@ async fn many_at_once_are_each_there_once_with_their_event() {
     let all = join_all((0..200).map(|at| {
         let world = &world;
         // Each is sent twice under its key, at the same time.
-        let place = async move || world.place(&(at / 2).to_string(), at / 2, Ends::Well).await;
         async move {
+            let key = (at / 2).to_string();
+            let place = || world.place(&key, at / 2, Ends::Well);
             if convoke_conformance::is_soak() {
                 return place().await;
             }
             // A busy machine can miss the deadline. The caller then retries under its key.
-            Ok(eventually_within(BUSY, "the order is placed", &place).await)
+            Ok(eventually_within(BUSY, "the order is placed", place).await)
         }
     }));
     for (at, placed) in (0..).zip(all.await) {

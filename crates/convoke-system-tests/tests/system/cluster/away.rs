@@ -1,15 +1,23 @@
 use std::time::Duration;
 
-use convoke_testing::{eventually, eventually_within, servers::RedisServer};
+use convoke_testing::{
+    eventually, eventually_within,
+    servers::{NatsServer, RedisServer},
+};
+use futures_util::{StreamExt, stream};
+use tokio::time::sleep;
 
-use crate::{guarded, process::Node};
+use crate::{guarded, process::Node, timing::soak_limit};
 
 /// How soon a node is ready again when its server is back.
 const BACK_WITHIN: Duration = Duration::from_secs(10);
 
 /// Alive, not ready, and saying what is missing.
 async fn waits_for(node: &Node, name: &str) {
-    eventually("readiness drops", async || node.get("/readyz").await.status == 503).await;
+    eventually_within(soak_limit(BACK_WITHIN), "readiness drops", async || {
+        node.get("/readyz").await.status == 503
+    })
+    .await;
     assert_eq!(node.get("/livez").await.status, 200);
     let health = node.get("/health").await;
     assert_eq!((health.status, health.json()["status"].as_str()), (503, Some("Unhealthy")), "{health:?}");
@@ -17,7 +25,10 @@ async fn waits_for(node: &Node, name: &str) {
 }
 
 async fn works_again(node: &Node, key: &str) {
-    eventually_within(BACK_WITHIN, "ready again", async || node.get("/readyz").await.status == 200).await;
+    eventually_within(soak_limit(BACK_WITHIN), "ready again", async || {
+        node.get("/readyz").await.status == 200
+    })
+    .await;
     let placed = node.place(key).await.expect("an answer");
     assert_eq!(placed.status, 201, "{placed:?}");
 }
@@ -94,9 +105,38 @@ async fn an_order_whose_redis_was_killed_is_refused_and_nothing_is_stored() {
         assert!(refused.headers.contains_key("retry-after"), "{refused:?}");
     }
     redis.restart().await.expect("the server comes back");
-    eventually_within(BACK_WITHIN, "ready again", async || node.get("/readyz").await.status == 200).await;
+    eventually_within(soak_limit(BACK_WITHIN), "ready again", async || {
+        node.get("/readyz").await.status == 200
+    })
+    .await;
     assert!(node.orders().await.is_empty());
     works_again(&node, "one-key").await;
     assert_eq!(node.orders().await.len(), 1);
     eventually("one event arrives", async || node.events().await.len() == 1).await;
+}
+
+/// A stream's leader behaves like this after it has lost its followers.
+#[tokio::test]
+async fn a_node_is_unready_while_its_stream_is_visible_but_acknowledges_nothing() {
+    let Some(nats) = NatsServer::start_or_skip("a stream without acknowledgements").await else { return };
+    let node = Node::one("node1", &nats, None).await;
+    node.ready().await;
+    let jetstream = async_nats::jetstream::new(async_nats::connect(nats.url()).await.expect("a client"));
+    let events = jetstream.get_stream("CONVOKE_EVENTS").await.expect("it exists");
+    let set_no_ack = async |no_ack| {
+        let mut config = events.cached_info().config.clone();
+        config.no_ack = no_ack;
+        jetstream.update_stream(config).await.expect("it is updated");
+    };
+    set_no_ack(true).await;
+    let keys = stream::iter(0..1000).then(async |n| {
+        sleep(Duration::from_millis(200)).await;
+        format!("k-{n}")
+    });
+    tokio::select! {
+        () = keys.for_each_concurrent(None, async |key| drop(node.place(&key).await)) => panic!("it stayed ready"),
+        () = waits_for(&node, "nats") => {}
+    }
+    set_no_ack(false).await;
+    works_again(&node, "after").await;
 }

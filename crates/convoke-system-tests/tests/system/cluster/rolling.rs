@@ -14,6 +14,7 @@ use tally::Tally;
 use tokio::task::JoinSet;
 
 use crate::process::Node;
+use crate::timing::soak_limit;
 
 /// The configuration of the guide.
 const HAPROXY: &str = include_str!("../../../../../docker/haproxy.cfg");
@@ -66,7 +67,7 @@ impl Fleet {
     async fn replace(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         node.signal(Signal::TERM);
-        let status = node.ended(ENDS_WITHIN).await;
+        let status = node.ended(soak_limit(ENDS_WITHIN)).await;
         let report = node.said(" stopped: finished ").unwrap_or_default();
         assert!(status.success(), "{status}: {:?}", node.lines());
         assert!(report.contains("lost 0,") && report.contains("HTTP requests aborted: 0"), "{report}");

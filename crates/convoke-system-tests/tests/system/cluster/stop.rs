@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use rustix::process::Signal;
 use tokio::time::Instant;
 
-use crate::{guarded, process::Node};
+use crate::{guarded, process::Node, timing::soak_limit};
 
 /// How long a node may take to end.
 const ENDS_WITHIN: Duration = Duration::from_secs(10);
@@ -23,11 +23,11 @@ async fn a_signal_ends_a_node_in_order_while_the_others_go_on() {
         second.signal(Signal::TERM);
         third.signal(Signal::INT);
         for node in [&mut second, &mut third] {
-            let status = node.ended(ENDS_WITHIN).await;
+            let status = node.ended(soak_limit(ENDS_WITHIN)).await;
             assert!(status.success(), "{status}: {:?}", node.lines());
             assert!(node.said(" stopped: finished ").is_some(), "{:?}", node.lines());
         }
-        assert!(begun.elapsed() < ENDS_WITHIN);
+        assert!(begun.elapsed() < soak_limit(ENDS_WITHIN));
     };
     let (answers, ()) = tokio::join!(calls, stops);
     let wrong: Vec<_> = answers.iter().filter(|answer| answer.status != 201).collect();

@@ -6,6 +6,7 @@ use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
 use crate::faults::fleet::{Fleet, LINKED};
+use crate::timing::soak_limit;
 
 /// How long what was killed stays away: callers meet its absence.
 const AWAY: Duration = Duration::from_millis(700);
@@ -203,7 +204,7 @@ async fn stop(fleet: &Fleet, index: usize) -> Instant {
 async fn replace(fleet: &Fleet, index: usize) -> Instant {
     let mut node = fleet.nodes[index].lock().await;
     node.signal(Signal::TERM);
-    let status = node.ended(ENDS_WITHIN).await;
+    let status = node.ended(soak_limit(ENDS_WITHIN)).await;
     assert!(status.success(), "{status}: {:?}", node.lines());
     let mended = Instant::now();
     fleet.start_again(index, &mut node).await;

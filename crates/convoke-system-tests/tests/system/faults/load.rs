@@ -16,6 +16,7 @@ use crate::faults::{
     history::{Accepted, Record},
     plan::Plan,
 };
+use crate::timing::soak_limit;
 
 /// How long a caller goes on with one order.
 const ORDER_WITHIN: Duration = Duration::from_secs(60);
@@ -60,7 +61,7 @@ impl Load {
         let mut callers = JoinSet::new();
         for number in 0..plan.callers {
             let patient = number % 2 == 0;
-            let patience = if patient { HANGS_AFTER } else { PATIENCE };
+            let patience = if patient { soak_limit(HANGS_AFTER) } else { PATIENCE };
             let client = Client::builder().timeout(patience).build().expect("a client");
             let (fleet, shared) = (Arc::clone(fleet), Arc::clone(&shared));
             let caller = Caller { number, fleet, shared, client, patient };

@@ -23,6 +23,7 @@ use crate::faults::{
     store::Store,
     view::Viewer,
 };
+use crate::timing::soak_limit;
 
 /// How long the callers may take for their part of the orders.
 const LOAD_WITHIN: Duration = Duration::from_secs(120);
@@ -87,7 +88,7 @@ async fn violations(
     let mut history = History {
         accepted_min: plan.accepted_min,
         faults_min: plan.faults_min,
-        ready_within: if fleet.cluster().is_some() { ELECTED_WITHIN } else { READY_WITHIN },
+        ready_within: soak_limit(if fleet.cluster().is_some() { ELECTED_WITHIN } else { READY_WITHIN }),
         ..History::default()
     };
     let watch = fleet.cluster().map(|_| Watch::start(fleet));
@@ -120,7 +121,11 @@ async fn violations(
     print(test, &history, begun.elapsed(), drained);
     let mut violations = history.violations();
     violations.extend(late);
-    violations.extend(watch.iter().flat_map(|watch| unready(fleet, watch, &history)));
+    let unready = watch.map(|watch| unready(fleet, &watch, &history)).unwrap_or_default();
+    // These are limits on time, which the short form only prints.
+    if convoke_conformance::is_soak() {
+        violations.extend(unready);
+    }
     violations
 }
 

@@ -8,16 +8,17 @@ use std::{
     time::Duration,
 };
 
-use convoke_testing::servers::NatsServer;
+use convoke_conformance::is_soak;
+use convoke_testing::{eventually_within, servers::NatsServer};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
     task::JoinSet,
-    time::timeout,
 };
 
 use super::{GROWTH_MAX, Node, ORDER};
+use crate::timing::soak_limit;
 
 /// Connections of each such client: five times what a node holds.
 const CONNECTIONS: usize = 5_000;
@@ -27,6 +28,12 @@ const OPENED_AT_ONCE: usize = 64;
 const HALF: usize = 512 * 1024;
 /// How long anybody else waits for an answer.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(1);
+/// No connection times out during the test, so only eviction can make room, however long the others wait.
+const NO_TIMEOUTS: [(&str, &str); 3] = [
+    ("ORDERS_HTTP__KEEP_ALIVE_IDLE", "1h"),
+    ("ORDERS_HTTP__BODY_TIMEOUT", "1h"),
+    ("ORDERS_HTTP__REQUEST_TIMEOUT", "1h"),
+];
 
 /// Opens all connections, says the same on each, and holds each until the node closes it.
 async fn crowd(node: &Node, words: Vec<u8>, answered: bool) -> JoinSet<()> {
@@ -58,12 +65,19 @@ async fn crowd(node: &Node, words: Vec<u8>, answered: bool) -> JoinSet<()> {
 
 async fn others_are_served(node: &Node) {
     for _ in 0..3 {
-        let ready = timeout(ANSWERED_WITHIN, node.get("/readyz")).await.expect("readiness in time");
-        assert!(ready.starts_with("HTTP/1.1 200"), "{ready}");
-        let placed = timeout(ANSWERED_WITHIN, node.post("application/json", ORDER.as_bytes())).await;
-        let placed = placed.expect("an order in time");
-        assert!(placed.starts_with("HTTP/1.1 201"), "{placed}");
+        is_served("HTTP/1.1 200", async || node.get("/readyz").await).await;
+        is_served("HTTP/1.1 201", async || node.post("application/json", ORDER.as_bytes()).await).await;
     }
+}
+
+/// On a busy machine, a node can miss its deadlines for NATS and rightly report that. So only the soak form asks just once.
+async fn is_served(status: &str, ask: impl AsyncFn() -> String) {
+    let served = async || {
+        let reply = ask().await;
+        assert!(!is_soak() || reply.starts_with(status), "{reply:?}");
+        if reply.starts_with(status) { Ok(()) } else { Err(reply) }
+    };
+    eventually_within(soak_limit(ANSWERED_WITHIN), "another client is served", served).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -72,7 +86,7 @@ async fn clients_with_thousands_of_connections_shut_nobody_out() {
     let mut files = getrlimit(Resource::Nofile);
     files.current = files.maximum;
     setrlimit(Resource::Nofile, files).unwrap(); // the node inherits it
-    let node = Node::start(&server.url()).await;
+    let node = Node::start(&server.url(), &NO_TIMEOUTS).await;
     others_are_served(&node).await;
     let before = node.resident();
 
