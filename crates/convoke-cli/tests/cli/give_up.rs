@@ -24,12 +24,12 @@ struct Changed {
     key: String,
 }
 
-#[handler(backoff = "1h")]
+#[handler(backoff = "60m")]
 async fn deliver(_: Deliver, cx: &Context) -> Outcome<Deliver> {
     Ok(cx.once("post", |_| async { Err::<(), _>(std::io::Error::other("no route")) }).await?)
 }
 
-#[handler(group = "hooks", backoff = "1h")]
+#[handler(group = "hooks", backoff = "60m")]
 async fn notify(_: Changed) -> Handled {
     Err(Failure::fault("no route"))
 }
