@@ -17,6 +17,7 @@ use super::{
 use crate::{
     backend::{
         projection::{ProjectionRecord, StoredProjection},
+        scopes,
         store::{StoreError, StoreErrorKind, VersionedRecord},
         transport::{GroupPlan, TransportHealth},
     },
@@ -208,7 +209,7 @@ pub(crate) async fn unkept_events(
     if let Some(TransportHealth::Down(problem)) = table.map(|table| table.health()) {
         return Err(StoreError::unavailable(problem));
     }
-    let key = ServiceRecord::key(&super::scope_of(&node.identity));
+    let key = scopes::processes(&super::scope_of(&node.identity));
     let record = VersionedRecord::<ServiceRecord>::load(&node.stores.inbox, key).await?.value;
     for &name in names {
         // 0.1.3 leaves no marks, but its groups show which types are in use.

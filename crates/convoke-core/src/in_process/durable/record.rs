@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::rows::{GROUP, JOB, REPLAY, TIMER};
 use crate::backend::{
     format::{RecordFormat, UnknownFields},
+    scopes,
     store::RecordContent,
 };
 
@@ -86,7 +87,7 @@ impl Process {
 
 impl ServiceRecord {
     pub(super) fn key(scope: &str) -> String {
-        format!("{scope}:@processes")
+        scopes::processes(scope)
     }
 
     pub(super) fn subscribers(&self, name: &str) -> impl Iterator<Item = &String> {

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     backend::{
+        scopes,
         store::{StoreError, VersionedRecord},
         transport::{Outgoing, TransportError},
     },
@@ -132,7 +133,7 @@ impl DurableBus {
     ) -> Result<(), StoreError> {
         let began = Instant::now();
         let mut record =
-            VersionedRecord::load(&self.settings.records, ServiceRecord::key(&self.scope)).await?;
+            VersionedRecord::load(&self.settings.records, scopes::processes(&self.scope)).await?;
         record.update(change).await?;
         self.known.lock().adopt(record.value, began);
         Ok(())
