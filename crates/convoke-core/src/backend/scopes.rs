@@ -11,6 +11,9 @@ use super::{store::ClaimKey, transport::NodeIdentity};
 /// A store that can lose its claims separately from its other records keeps this record with the claims.
 pub const SCOPE_SUFFIX: &str = ":@pairing";
 
+/// The [kind of limit](NodeIdentity::limit_scope) that exclusive keys are.
+pub(crate) const EXCLUSIVE: &str = "exclusive";
+
 /// The most ranges that a group's partitions are divided into. A group has this many, or a lower power of two.
 pub const RANGES: usize = 16;
 
@@ -157,7 +160,11 @@ mod tests {
             (node.command_scope("pay.v1", Some("acme")), "ns:pay.v1::acme"),
             (node.group_scope("mail", "Mailer::send"), "ns:shop:mail:Mailer::send"),
             (node.replay_scope("see"), "ns:shop:n1:replay:see"),
-            (node.limit_scope("rate"), "ns:rate:shop"),
+            (node.limit_scope(EXCLUSIVE), "ns:exclusive:shop"),
+            (
+                node.failures_scope("n1", "see", id, 2),
+                "ns:shop:n1:failures:see:00000000-0000-0000-0000-00000000000a:2",
+            ),
             (node.checkpoint_scope(), "ns:shop:n1"),
             (node.progress_scope("mail", &range_label(3, 16)), "ns:shop:mail:progress:03"),
             (node.progress_scope("mail", &range_label(3, 4)), "ns:shop:mail:progress:3of4"),

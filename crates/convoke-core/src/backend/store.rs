@@ -163,7 +163,7 @@ impl ClaimKey {
     #[doc(hidden)]
     #[must_use]
     pub fn is_exclusive_key(&self) -> bool {
-        self.scope.split(':').nth(1) == Some("exclusive")
+        self.scope.split(':').nth(1) == Some(super::scopes::EXCLUSIVE)
     }
 }
 

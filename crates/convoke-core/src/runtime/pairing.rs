@@ -34,8 +34,8 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration:
 /// How long health shows that a pairing was replaced, or that a side was emptied.
 const SHOWN_FOR: Duration = Duration::from_hours(1);
 
-const NEW_STORE: &str = ". Without the previous store's records, old keys run again, and unpublished messages are lost. The \
-    broker still has the old events and jobs, so empty it too if you are resetting a development setup";
+const NEW_STORE: &str = ". Without the previous store's records, old keys run again, and unpublished messages are lost, but \
+    the broker still delivers old events and jobs (see \"Backup and restore\" in the manual)";
 const NEW_BROKER: &str = ". Without the previous broker's data, its events, jobs and the timers of waiting workflows are lost. \
     To restart such a workflow, enqueue its command again with the same key and payload";
 

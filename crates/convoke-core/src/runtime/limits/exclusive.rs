@@ -8,7 +8,10 @@ use tokio::{
 
 use super::SWEEP_FROM;
 use crate::{
-    backend::store::{ClaimHolder, ClaimKey, StoreError},
+    backend::{
+        scopes::EXCLUSIVE,
+        store::{ClaimHolder, ClaimKey, StoreError},
+    },
     base::sync::Mutex,
     message::{error::DeliveryError, outcome::Fault},
     runtime::{
@@ -88,7 +91,7 @@ impl ExclusiveKey {
         waiter: Waiter,
     ) -> Result<Self, DeliveryError> {
         let node = cx.at.node.clone();
-        let key = Arc::new(node.limit_key("exclusive", &format!("{name} {message_key}")));
+        let key = Arc::new(node.limit_key(EXCLUSIVE, &format!("{name} {message_key}")));
         let line = node.exclusive_keys.line(&key.key);
         let stored = match waiter {
             Waiter::Stream => {
