@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use super::rows::{GROUP, JOB, REPLAY, TIMER};
 use crate::backend::{
     format::{RecordFormat, UnknownFields},
-    scopes,
     store::RecordContent,
 };
 
@@ -86,10 +85,6 @@ impl Process {
 }
 
 impl ServiceRecord {
-    pub(super) fn key(scope: &str) -> String {
-        scopes::processes(scope)
-    }
-
     pub(super) fn subscribers(&self, name: &str) -> impl Iterator<Item = &String> {
         self.subscriptions.get(name).into_iter().flat_map(BTreeMap::keys)
     }
