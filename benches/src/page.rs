@@ -125,16 +125,19 @@ impl Page {
         Ok(())
     }
 
+    /// Updates the headlines that the README has chosen.
     fn with_headlines(&self, readme: &str) -> Result<String, BoxError> {
         let parts = readme
             .split_once(HEADLINES_HEAD)
-            .and_then(|(before, rest)| Some((before, rest.split_once("\n\n")?.1)));
-        let (before, after) = parts.ok_or("failed to update the README: it has no table of headlines")?;
-        Ok(format!("{before}{}\n{after}", self.headlines()))
+            .and_then(|(before, rest)| Some((before, rest.split_once("\n\n")?)));
+        let (before, (table, after)) =
+            parts.ok_or("failed to update the README: it has no table of headlines")?;
+        Ok(format!("{before}{}\n{after}", self.headlines(|line| table.contains(line.words))))
     }
 
-    fn headlines(&self) -> String {
-        let rows = HEADLINES.iter().filter_map(|line| self.0.iter().find_map(|section| line.row(section)));
+    fn headlines(&self, is_wanted: impl Fn(&Headline) -> bool) -> String {
+        let wanted = HEADLINES.iter().filter(|line| is_wanted(line));
+        let rows = wanted.filter_map(|line| self.0.iter().find_map(|section| line.row(section)));
         format!(
             "{HEADLINES_HEAD}\n|---|---|---:|---:|---:|---|\n{}",
             rows.take(HEADLINES_MAX).collect::<String>()
@@ -153,7 +156,7 @@ impl Page {
             "# Results\n\nA ratio is the median of the rounds' ratios, and its range runs from the lowest to the highest of them. \
              Each table has its own date and command. See the [method](../README.md).\n\n\
              ## Headlines\n\nAbove 1, Convoke is ahead.\n\n{}\n## Missed goals\n\n{}\n## All figures\n{tables}",
-            self.headlines(),
+            self.headlines(|_| true),
             if missed.is_empty() { "None.\n" } else { &missed },
         )
     }
