@@ -36,6 +36,10 @@ impl Consume for RecordedGroup {
         self.0.window()
     }
 
+    fn stands_by(&self) -> bool {
+        self.0.stands_by()
+    }
+
     fn notice(&self, notice: StreamNotice) {
         self.0.notice(notice);
     }
