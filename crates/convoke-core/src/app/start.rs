@@ -153,9 +153,7 @@ impl Built {
         let (events, requests): (Vec<_>, Vec<_>) =
             endpoints.into_iter().partition(|endpoint| endpoint.info.kind == MessageKind::Event);
         let consumers = consumers(&requests, events);
-        let needs_stores = consumers.iter().any(|(subscription, _)| *subscription != Subscription::View)
-            || requests.iter().any(|endpoint| endpoint.info.idempotent)
-            || projections.iter().next().is_some();
+        let needs_stores = records_work(&consumers, &requests) || projections.iter().next().is_some();
         shared.pairing = pairing(&shared, needs_stores, needs_one_store, &consumers);
         let inner = Arc::new(NodeInner {
             replaying: AtomicBool::new(consumers.iter().any(|one| one.0 == Subscription::View)),
@@ -231,6 +229,12 @@ fn shared(
         is_moving: AtomicBool::new(false),
         stopping: watch::Sender::new(false),
     }
+}
+
+/// Returns `true` if a handler needs a checkpoint or a claim.
+fn records_work(consumers: &[(Subscription, ByName)], requests: &[Arc<HandlerEndpoint>]) -> bool {
+    consumers.iter().any(|(subscription, _)| *subscription != Subscription::View)
+        || requests.iter().any(|endpoint| endpoint.info.idempotent)
 }
 
 /// A store needs no pairing if it ends with the process, or if the node keeps nothing in it.

@@ -153,9 +153,7 @@ impl<'a> ClaimedMessage<'a> {
                         }
                     }
                 }
-                Err(error) => {
-                    return ClaimEnd::Unrecorded { fault: Fault::new(error), attempts: 1 };
-                }
+                Err(error) => return ClaimEnd::Unrecorded { fault: Fault::new(error), attempts: 1 },
             }
         }
     }
