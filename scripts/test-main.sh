@@ -14,7 +14,10 @@ readonly CARGO_TEST=(
 )
 readonly BINARIES=(wire conformance nats redis_stores calls delivery)
 # Parts of the names of tests that start several servers, or that measure the memory of a process that they must have to themselves.
-readonly LEFT_OUT=(cluster sentinel shards:: replication:: many_services:: keep_no_memory)
+readonly LEFT_OUT=(
+    cluster sentinel shards:: replication:: many_services:: keep_no_memory lame_duck leader_that_is_cut_off declares_its_copies
+    replicated_stream consumers_does_not_reply rejected_event_in_a_batch streams_leader max_ha_assets
+)
 
 log=target/test-main.log
 status=0
