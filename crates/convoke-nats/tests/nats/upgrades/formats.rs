@@ -18,7 +18,7 @@ use crate::support::{Recorder, command, consume, event, identity, publish, soon,
 const NODES: &str = "KV_CONVOKE_NODES";
 const GROUP: &str = "orders__group__billing";
 const MIGRATE: &str = "`convoke migrate`";
-const NEWER: [&str; 2] = ["a newer release of Convoke", "storage format 7"];
+const NEWER: [&str; 2] = ["a newer release of Convoke", "storage format 8"];
 
 fn billing() -> Subscription {
     Subscription::Group("billing".to_owned())
@@ -103,7 +103,7 @@ async fn a_node_that_started_without_its_server_publishes_nothing_into_format_1(
 
 #[tokio::test]
 async fn a_migration_in_progress_and_a_newer_format_are_refused_and_nothing_is_created() {
-    for (metadata, text) in [(json!({"convoke-migration": "1"}), &[MIGRATE][..]), (format_9(7), &NEWER)] {
+    for (metadata, text) in [(json!({"convoke-migration": "1"}), &[MIGRATE][..]), (format_9(8), &NEWER)] {
         let Some(operator) = Operator::start().await else { return };
         start(operator.config(), "n1").await.expect("it starts").close(soon(5)).await;
         operator.edit_stream(NODES, json!({"metadata": metadata})).await;
@@ -124,7 +124,7 @@ async fn a_running_node_stops_instead_of_recreating_what_a_newer_format_renamed(
     publish(&node, PLACED, 0..3).await;
     seen.has_seen(3).await;
 
-    operator.edit_stream(NODES, json!({"metadata": format_9(7)})).await;
+    operator.edit_stream(NODES, json!({"metadata": format_9(8)})).await;
     operator.api("STREAM.DELETE.KV_CONVOKE_INBOX", json!(null)).await;
     operator.api("CONSUMER.DELETE.CONVOKE_EVENTS.orders__n1=0", json!(null)).await;
     let before = operator.snapshot().await;
@@ -139,7 +139,7 @@ async fn a_running_node_stops_instead_of_recreating_what_a_newer_format_renamed(
 async fn a_running_node_finds_a_newer_format_by_itself() {
     let Some(operator) = Operator::start().await else { return };
     let node = start(operator.config(), "n1").await.expect("it starts");
-    operator.edit_stream("CONVOKE_JOBS", json!({"metadata": format_9(7)})).await;
+    operator.edit_stream("CONVOKE_JOBS", json!({"metadata": format_9(8)})).await;
     if !is_soak() {
         operator.server.restart().await.expect("it restarts"); // instead of waiting for the periodic check
     }
@@ -156,7 +156,7 @@ async fn a_consumer_of_a_newer_format_is_refused_and_kept() {
     first.leave(soon(5)).await;
     first.close(soon(5)).await;
     for (subscription, name) in [(Subscription::Node, "orders__n1=0"), (billing(), GROUP)] {
-        operator.edit_consumer(EVENTS, name, json!({"metadata": format_9(7)})).await;
+        operator.edit_consumer(EVENTS, name, json!({"metadata": format_9(8)})).await;
         let before = operator.consumer(EVENTS, name).await;
         let node = eventually_within(PATIENCE, "the ID is free", || start(operator.config(), "n1")).await;
         drop(try_consume(&node, subscription, &[PLACED], Recorder::new()).await); // its health has the cause
