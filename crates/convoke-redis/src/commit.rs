@@ -14,6 +14,8 @@ use crate::slot::Slot;
 const PARTS_MAX: usize = 512;
 /// Bytes of the keys and values of all commits of one handler.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The fields of one `hash_set` or `hash_remove`. Redis serves nobody else while it writes them.
+const FIELDS_MAX: usize = 10_000;
 /// The values of one command in the script. Lua's `unpack` takes fewer than 8,000. It is even, so that a field stays with its value.
 const COMMAND_VALUES_MAX: usize = 4096;
 
@@ -174,6 +176,12 @@ impl Commit {
     fn check(&self) -> Result<(), StoreError> {
         if let Some(empty) = self.writes.iter().find(|part| part.values.is_empty() && part.what != "DEL") {
             return Err(StoreError::refused(format!("{} of {:?} writes nothing", empty.what, empty.key)));
+        }
+        let fields = |part: &CommitPart| part.values.len() / if part.what == "HSET" { 2 } else { 1 };
+        if self.writes.iter().any(|part| fields(part) > FIELDS_MAX) {
+            return Err(StoreError::refused(format!(
+                "a write may have at most {FIELDS_MAX} fields of a hash"
+            )));
         }
         if self.writes.iter().any(|part| part.what == "ZADD" && part.values[0] == b"NaN") {
             return Err(StoreError::refused("the score of a sorted set must not be NaN"));

@@ -109,7 +109,7 @@ local function planned(parts)
           return nil, { 'refused', word, key }
         end
         types[key], texts[key] = needed, string.format('%d', sum)
-      elseif needed then
+      elseif needed and (is ~= 'none' or word == 'HSET' or word == 'SADD' or word == 'ZADD') then -- A removal creates no key.
         types[key] = needed
         fields[key] = fields[key] or {}
         local step = word == 'HSET' and 2 or 1

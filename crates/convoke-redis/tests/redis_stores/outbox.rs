@@ -297,4 +297,18 @@ async fn a_commit_sets_and_removes_ten_thousand_fields_of_a_hash() {
     let left: Vec<(String, String)> =
         stores.connection().query(redis::cmd("HGETALL").arg("prices")).await.expect("redis answers");
     assert_eq!(left, [("9999".to_owned(), "9999".to_owned())]);
+    let writes = Writes::new(Commit::new().hash_set("prices", &fields.repeat(2)));
+    let too_many = OutboxStore::check(&stores, &writes, RoutingKey::Text("x"));
+    assert!(too_many.expect_err("it would block Redis").to_string().contains("at most 10000 fields"));
+}
+
+#[tokio::test]
+async fn a_removal_from_a_missing_key_does_not_make_it_present() {
+    let Some(server) = RedisServer::start_or_skip("a removal from a missing key").await else { return };
+    let stores = connect(Config::new(server.url())).await;
+    let writes = [Commit::new().set_remove("set", "m"), Commit::new().if_present("set").set("x", "y")]
+        .map(Writes::new);
+    let record = CompletionRecord::Alone { call: Uuid::now_v7(), slot_key: "x" };
+    let made = stores.commit(&outbox(), Recording { record, rows: &[], writes: &writes }).await;
+    assert_eq!(made.expect("redis answers"), Committed::Conflict);
 }
